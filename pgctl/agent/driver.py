@@ -233,7 +233,7 @@ class Driver:
             case KeepLogicalSlots(plan):
                 services.logical_slots.submit(plan)
             case HoldLease() | ReclaimLease():
-                return leadership.take(services, request, self.settings, self._budget())
+                return leadership.acquire(services, request, self.settings, self._budget())
             case RefuseRequest():
                 pass  # the command executor finds this effect in the decision, and replies
             case ReleaseLease():
@@ -295,7 +295,7 @@ class Driver:
         self._log_notes(self._services.store.notes)
         if cluster.config is not None:
             self._services.server.set_dynamic_section(cluster.settings.postgresql)
-        leadership.compare(self._services, cluster.leader)
+        leadership.end_if_lock_lost(self._services, cluster.leader)
         return cluster
 
     def _read_server(self) -> ServerState:

@@ -1,5 +1,6 @@
-"""Acquires, extends and releases the leader lock: the lease, the promise, the fence and the watchdog change together only
-here.
+"""This module acquires, extends and releases the leader lock.
+
+The lease, the failsafe promise, the fence and the watchdog must change together, and only this module changes them so.
 
 Invariant: acquiring the lock arms the fence first. If the server already accepts writes, the fence is armed even before the
 key is requested. The lock is refused without a live fence, or while a promise binds this member. A release that gets no
@@ -9,7 +10,6 @@ reply counts as done, because another member may be the leader by now.
 import logging
 
 from pgctl.agent import store_writes
-from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.services import Services
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha.types.effects import (
@@ -37,149 +37,187 @@ log = logging.getLogger(__name__)
 
 
 def margin(lease: Lease, settings: Settings) -> Seconds:
-    """The margin for the TTL that was granted; the settings may have changed since."""
+    """Returns how long before the lease's deadline the fence stops the server.
+
+    The lease keeps the margin of the TTL that was granted, because the settings may have changed since.
+    """
     return Seconds(settings.margin if lease.margin is None else lease.margin)
 
 
 def may_write(services: Services, settings: Settings) -> bool:
-    """Whether a server may be made writable now. Any thread may ask. In pause no watchdog is needed."""
+    """Returns whether a server may be made writable now. Any thread may ask."""
     lease = services.lease.read()
-    guarded = services.fence.alive() and (settings.pause or not services.watchdog.missing)
-    return lease.left(services.clock.now()) >= margin(lease, settings) and guarded
+    watchdog_ready = settings.pause or not services.watchdog.missing  # a paused cluster needs no watchdog
+    is_guarded = services.fence.alive() and watchdog_ready
+    return is_guarded and lease.left(services.clock.now()) >= margin(lease, settings)
 
 
-def take(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
-    """Asks the DCS for the leader key, unless this member has promised not to acquire it."""
+def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
+    """Asks the DCS for the leader lock, unless the server would be unguarded or this member has promised not to."""
     if not services.fence.alive():
         return Answer(EffectOutcome.REJECTED, "the fence process is not running")
-    unwatched = services.watchdog.fault(settings.ttl) if request.arm else None
-    if unwatched is not None:
-        return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {unwatched}")
-    bound = services.promise.begin_attempt(services.clock.now())
-    if bound is not None:
-        return Answer(EffectOutcome.REJECTED, bound)
-    armed = services.fence.armed or not (request.arm and request.writable)
-    if not armed:
+    watchdog_error = services.watchdog.fault(settings.ttl) if request.arm else None
+    if watchdog_error is not None:
+        return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {watchdog_error}")
+    binding_promise = services.promise.begin_attempt(services.clock.now())
+    if binding_promise is not None:
+        return Answer(EffectOutcome.REJECTED, binding_promise)
+
+    # The DCS may grant the lock although its reply is lost, so a writable server must be guarded before the request.
+    arms_in_advance = request.arm and request.writable and not services.fence.armed
+    if arms_in_advance:
         services.fence.arm(Instant(services.clock.now() + settings.ttl), Seconds(settings.margin))
     try:
-        answer = _ask_for_key(services, request, settings, budget)
+        answer = _write_leader_key(services, request, settings, budget)
     finally:
         services.promise.end_attempt()
-    if not armed and answer.outcome is EffectOutcome.REJECTED:  # no lease exists, and none can arrive late
+    if arms_in_advance and answer.outcome is EffectOutcome.REJECTED:  # no lease exists, and none can arrive late
         services.fence.disarm()
     return answer
 
 
-def _ask_for_key(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
-    store, name, ttl = services.store, services.name, Seconds(settings.ttl)
+def _write_leader_key(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
+    """Writes the leader key. If the DCS applies the write, this member notes the lease and arms its guards."""
+    ttl = Seconds(settings.ttl)
 
-    def ask() -> Applied | Rejected:
+    def write() -> Applied | Rejected:
         if isinstance(request, HoldLease):
-            return store.hold_leader(name, ttl=ttl, guard=request.guard, budget=budget)
-        return store.reclaim_leader(name, request.revision, ttl=ttl, budget=budget)
+            return services.store.hold_leader(services.name, ttl=ttl, guard=request.guard, budget=budget)
+        return services.store.reclaim_leader(services.name, request.revision, ttl=ttl, budget=budget)
 
-    def taken(key: Applied) -> None:
+    def on_applied(key: Applied) -> None:
         services.lease.hold(key.deadline or services.lease.session, settings.margin)
         if request.arm:
             arm(services, settings)
 
-    return store_writes.written(ask, taken)
+    return store_writes.written(write, on_applied)
 
 
 def release(services: Services, request: ReleaseLease, budget: Seconds) -> Answer:
+    """Deletes the leader key. This member stops being the leader unless the DCS rejects that."""
     answer = store_writes.written(lambda: services.store.release_leader(request.revision, budget=budget))
     if answer.outcome is not EffectOutcome.REJECTED:
         services.lease.give_up()
     return answer
 
 
-def compare(services: Services, leader: Leader | None) -> None:
-    """After a read of the DCS: ends leadership if its key is gone; in failsafe mode, only once another member holds it."""
+def end_if_lock_lost(services: Services, leader: Leader | None) -> None:
+    """Ends this member's leadership if the leader key, as it was just read, is not on this agent's lease.
+
+    In failsafe mode the members' promises keep the leadership until another member holds the key.
+    """
     lease = services.lease.read()
-    promised = lease.failsafe and (leader is None or leader.name == services.name)
-    if lease.held and not promised and not (leader and leader.mine):
+    key_is_on_own_lease = leader is not None and leader.mine
+    another_leads = leader is not None and leader.name != services.name
+    kept_by_promises = lease.failsafe and not another_leads
+    if lease.held and not key_is_on_own_lease and not kept_by_promises:
         log.warning("the leader key is no longer kept by this agent's lease")
         services.lease.give_up()
 
 
+# --- the fence and the watchdog ---------------------------------------------------------------------------------------
+
+
 def move_fence(services: Services, settings: Settings, *, armed: bool) -> Answer:
-    lease = services.lease.read()
+    """Arms or disarms the fence and the watchdog. They cannot be armed without a lease."""
     if not armed:
         disarm(services)
-    elif lease.left(services.clock.now()) <= 0:
+        return APPLIED
+    if services.lease.read().left(services.clock.now()) <= 0:
         return Answer(EffectOutcome.REJECTED, "there is no lease to guard")
-    else:
-        arm(services, settings)
+    arm(services, settings)
     return APPLIED
 
 
 def arm(services: Services, settings: Settings) -> None:
-    """Arms watchdog and fence for a lock that is held. The watchdog comes first, because it shortens the lease."""
+    """Arms the watchdog and the fence for a lock that this member holds."""
+    # The watchdog comes first, because its timeout may shorten the lease.
     services.watchdog.arm(settings.ttl)
-    believed = services.watchdog.extend(services.lease.read().deadline, settings.ttl)
-    services.lease.limit(believed, settings_table.margin(services.watchdog.lead_duration(settings.ttl)))
+    watchdog_deadline = services.watchdog.extend(services.lease.read().deadline, settings.ttl)
+    services.lease.limit(watchdog_deadline, _margin_with_watchdog(services, settings))
     lease = services.lease.read()
     services.fence.arm(lease.deadline, margin(lease, settings))
 
 
 def disarm(services: Services) -> None:
-    """Disarms fence and watchdog. Only if the server cannot write, or the operator asks."""
+    """Disarms the fence and the watchdog. Call this only if the server cannot write, or if the operator asks for it."""
     services.fence.disarm()
     services.watchdog.close()
 
 
-def _opens(watchdog: Watchdog, ttl: float) -> bool:
-    watchdog.arm(ttl)
-    return watchdog.open
-
-
 def check_watchdog(services: Services, settings: Settings) -> str | None:
-    """Before a cycle: opens a leader's watchdog if it was lost or enabled again. Returns why a required one is unusable."""
-    if not services.fence.armed or not services.lease.read().held:
-        return services.watchdog.fault(settings.ttl)
-    if not services.watchdog.open:
-        if _opens(services.watchdog, settings.ttl):
-            arm(services, settings)
-        return (services.watchdog.fault(settings.ttl) or "it is not open") if services.watchdog.missing else None
+    """Returns why a required watchdog cannot be used, or None. The loop calls this before each cycle.
+
+    If this member is the leader and its watchdog was lost or has been enabled again, the watchdog is opened first.
+    """
+    watchdog = services.watchdog
+    is_guarded_leader = services.fence.armed and services.lease.read().held
+    if not is_guarded_leader:
+        return watchdog.fault(settings.ttl)
+    if not watchdog.open:
+        _reopen_watchdog(services, settings)
+    if watchdog.missing:
+        return watchdog.fault(settings.ttl) or "it is not open"
     return None
+
+
+def _reopen_watchdog(services: Services, settings: Settings) -> None:
+    """Tries to open the leader's watchdog. If that works, the lease and the fence are fitted to its timeout."""
+    services.watchdog.arm(settings.ttl)
+    if services.watchdog.open:
+        arm(services, settings)
+
+
+def _margin_with_watchdog(services: Services, settings: Settings) -> float:
+    """Returns the margin for a new deadline. An open watchdog's timeout takes the place of the TTL."""
+    return settings_table.margin(services.watchdog.lead_duration(settings.ttl))
 
 
 # --- without the DCS --------------------------------------------------------------------------------------------------
 
 
 def end_isolated(services: Services, settings: Settings) -> None:
-    """Ends the lease of a leader that is about to be deposed, so that the fence stops its server now. For any thread."""
-    last = margin(services.lease.read(), settings)
-    if (lease := services.lease.limit(Instant(services.clock.now() + last), last)) is not None:
+    """Ends the lease of a leader that is about to be deposed, so that the fence stops its server now.
+
+    Any thread may call this.
+    """
+    fence_margin = margin(services.lease.read(), settings)
+    shortened_lease = services.lease.limit(Instant(services.clock.now() + fence_margin), fence_margin)
+    if shortened_lease is not None:
         log.warning("no other host and no DCS answers, and fast failover is in effect: the fence stops the server")
-        services.fence.move(lease.deadline, last)
+        services.fence.move(shortened_lease.deadline, fence_margin)
         services.fence.wake()
         services.wakeup.set()
 
 
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
-    """Asks all members in parallel. Only status 200 with the body `Accepted` counts as consent."""
-    sent, body = services.clock.now(), failsafe.write(request.ping)
-    results = services.client.call_all([ApiCall(name, url, "POST", schema.FAILSAFE, body) for name, url in request.members],
-                                  budget=budget)  # fmt: skip
-    accepted, refused = [], []
-    for answer in results:
-        name, reply = answer.call.name, answer.response
-        if reply is not None and reply.status == 200 and reply.text == schema.ACCEPTED:
-            accepted.append((name, json_values.position(reply.headers.get(schema.POSITION))))
+    """Asks all members in parallel to promise not to take over. Only status 200 with the body `Accepted` is a promise."""
+    sent_at = services.clock.now()
+    body = failsafe.write(request.ping)
+    calls = [ApiCall(name, url, "POST", schema.FAILSAFE, body) for name, url in request.members]
+    accepted = []
+    refused = []
+    for result in services.client.call_all(calls, budget=budget):
+        name = result.call.name
+        response = result.response
+        if response is None:
+            refused.append((name, result.problem))
+        elif response.status == 200 and response.text == schema.ACCEPTED:
+            accepted.append((name, json_values.position(response.headers.get(schema.POSITION))))
         else:
-            refused.append((name, answer.problem if reply is None else reply.text[:100].strip() or f"status {reply.status}"))
-    return FailsafeAnswers(sent, tuple(accepted), tuple(refused))
+            refused.append((name, response.text[:100].strip() or f"status {response.status}"))
+    return FailsafeAnswers(sent_at, tuple(accepted), tuple(refused))
 
 
 def extend_without_store(services: Services, request: ExtendLease, settings: Settings) -> Answer:
-    last_lease, within = services.lease.read(), services.watchdog.lead_duration(settings.ttl)
-    margin = settings_table.margin(within)
+    """Extends this member's leadership to the deadline that all other members have promised in failsafe mode."""
+    was_in_failsafe_mode = services.lease.read().failsafe
+    fence_margin = _margin_with_watchdog(services, settings)
     deadline = services.watchdog.extend(request.deadline, settings.ttl)
-    lease = services.lease.prolong(deadline, services.clock.now(), margin)
+    lease = services.lease.prolong(deadline, services.clock.now(), fence_margin)
     if lease is None:
         return Answer(EffectOutcome.REJECTED, "the members agreed too late: the lease has nearly expired")
-    if not last_lease.failsafe:
+    if not was_in_failsafe_mode:
         log.warning("the DCS cannot be reached: this member stays the leader, because every other member has agreed")
-    services.fence.move(lease.deadline, Seconds(margin))
+    services.fence.move(lease.deadline, Seconds(fence_margin))
     return APPLIED

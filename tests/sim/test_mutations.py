@@ -158,12 +158,12 @@ def ignores_lease(monkeypatch):
 
 
 def takes_any_answer_for_the_lock(monkeypatch):
-    def take(services, request, settings, budget, take=leadership.take):
-        if take(services, request, settings, budget).outcome is not EffectOutcome.APPLIED:
+    def acquire(services, request, settings, budget, acquire=leadership.acquire):
+        if acquire(services, request, settings, budget).outcome is not EffectOutcome.APPLIED:
             services.lease.hold(services.clock.now() + settings.ttl, settings.margin)
         return APPLIED
 
-    monkeypatch.setattr(leadership, "take", take)
+    monkeypatch.setattr(leadership, "acquire", acquire)
 
 
 def never_releases(monkeypatch):
@@ -308,7 +308,13 @@ def test_a_broken_guard_is_found(monkeypatch, mutation, plan: Callable[[int], Pl
 @pytest.mark.sim
 @pytest.mark.parametrize(
     ("owner", "name"),
-    [(leadership, "may_write"), (leadership, "take"), (leadership, "release"), (LeaseRenewer, "renew"), (Driver, "perform")],
+    [
+        (leadership, "may_write"),
+        (leadership, "acquire"),
+        (leadership, "release"),
+        (LeaseRenewer, "renew"),
+        (Driver, "perform"),
+    ],
 )
 def test_a_function_of_the_agent_that_raises_is_found(monkeypatch, owner, name: str) -> None:
     def broken(*_):
