@@ -1,6 +1,6 @@
-"""Carries out one request of a cycle: calls a service, and answers applied, rejected or unknown.
+"""The driver carries out the requests of a cycle. For each it calls a service, and answers applied, rejected or unknown.
 
-The driver never chooses, retries or skips a request.
+It never chooses, retries or skips a request. Requests that may block are grouped in *lanes*, such as the one for the DCS.
 
 Invariant: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
 the lease is left (`may_write`). Acquiring the leader lock arms the fence first. A write that gets no reply is answered
@@ -72,13 +72,15 @@ log = logging.getLogger(__name__)
 A = TypeVar("A")
 
 CALLBACK_WITHIN = 3.0
-"""Seconds that a callback may keep the leader key from being given up."""
-_POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
-_LEAST = 0.5
-"""Seconds that a request gets even when the cycle's time is used up, or a twentieth of a short TTL."""
+"""A running callback may delay the release of the leader lock by this many seconds."""
+_WAL_POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
+_SMALLEST_BUDGET = 0.5
+"""A request gets this many seconds even when the cycle's time is used up, or a twentieth of the TTL if that is less."""
 _LEASE_QUESTION_WITHIN = 1.0
-"""Seconds for the question about the leader's lease, which must not delay a failover."""
-_AT_ONCE = (
+"""The question about the leader's lease gets this many seconds, because it must not delay a failover."""
+_WITHOUT_LANE = (
+    ReadCluster,
+    ReadServer,
     ReadClock,
     ReadLeaseDeadline,
     ShowView,
@@ -93,41 +95,50 @@ _AT_ONCE = (
     RefuseRequest,
     RemoveReplacedData,
 )
-"""Requests that do not block, or that manage their own threads. Every other request runs in one of the lanes below."""
-_STORE, _SERVER, _QUESTIONS = "the DCS", "the server", "the question to a server"
-CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
+"""These requests do not block, or keep their time limits themselves. `perform` runs every other request in a lane."""
+
+# A lane's name is the subject of the message that says that a call takes too long.
+CONFIGURATION = "the work on the server's configuration"
+FENCE = "the start of the fence process"
+_STORE = "the DCS"
+_SERVER = "the server"
+_QUESTIONS = "the question to a server"
+_KILL = "the kill of the server"
 _REMOVAL = "the removal of replaced data"
+
 _LANES: Mapping[type[Request[Any]], str] = {
-    KillServer: "the kill of the server",  # a lane of its own, as the others may hang on its disk
+    KillServer: _KILL,  # it has a lane of its own, because the others may hang on the server's disk
     **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
     **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadActivity), _QUESTIONS),
 }
+"""This maps a request to its lane. A request that is not listed goes to the DCS."""
 
 
 class Driver:
-    """Used by the loop's thread. `quitting` holds the reason once a cycle has decided to end the agent."""
+    """The loop's thread uses one driver for all of its cycles."""
 
     def __init__(self, services: Services, settings: Settings, calls: TimedCalls | None = None) -> None:
         self._services = services
         self.settings = settings
-        """The settings from the last read of the DCS."""
+        """These are the settings from the last read of the DCS."""
         self._calls = calls or TimedCalls()
-        self._server, self._server_read_at = ServerState(Phase.HUNG), Instant(0)
-        """The server as last read, and when."""
-        self._until = Instant(0)
-        self._last_warnings: dict[str, str] = {}
-        self._last_notes: tuple[str, ...] = ()
-        self.quitting = ""
-        self.writes_conf = False
-        """The last write of the configuration timed out. The cycle continued, so the next one must request it again."""
+        self._server_state = ServerState(Phase.HUNG)
+        self._server_read_at = Instant(0)
+        self._cycle_deadline = Instant(0)
+        self._logged_warnings: dict[str, str] = {}
+        self._logged_notes: tuple[str, ...] = ()
+        self.quit_reason = ""
+        """Once a cycle has decided to end the agent, this says why."""
+        self.conf_write_timed_out = False
+        """The cycle continues after such a timeout, so the next cycle must request the write again."""
 
     def begin(self) -> None:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
         lease = self._services.lease.read()
-        self._until = Instant(self._services.clock.now() + self.settings.ttl / 3)
+        self._cycle_deadline = Instant(self._services.clock.now() + self.settings.ttl / 3)
         if self._lease_lasts(lease):
             must_stop_at = lease.deadline - 2 * leadership.margin(lease, self.settings)
-            self._until = Instant(min(self._until, must_stop_at))
+            self._cycle_deadline = Instant(min(self._cycle_deadline, must_stop_at))
 
     def _lease_lasts(self, lease: Lease) -> bool:
         """Returns whether this member has a lease that is worth hurrying for.
@@ -138,29 +149,35 @@ class Driver:
         return lease.left(self._services.clock.now()) > 0
 
     def may_write(self) -> bool:
-        """Whether a server may be made writable now. Any thread may ask."""
+        """Returns whether a server may be made writable now. Any thread may ask."""
         return leadership.may_write(self._services, self.settings)
 
     def perform(self, request: Request[A]) -> A:
         """Performs a request within the cycle's budget, and returns its answer."""
-        if isinstance(request, (ReadCluster, ReadServer, *_AT_ONCE)):
+        if isinstance(request, _WITHOUT_LANE):
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
             self._prepare_release()
-        lane, same = _LANES.get(type(request), _STORE), request if isinstance(request, WriteConf) else None
-        self.writes_conf = self.writes_conf and same is None
-        within = self._budget(None if lane == _STORE else self.settings.ttl / 6)
+        work_key = None
+        if isinstance(request, WriteConf):
+            self.conf_write_timed_out = False
+            work_key = request  # if the same configuration is still being written, that write counts for this request
+        lane = _LANES.get(type(request), _STORE)
+        budget = self._budget() if lane == _STORE else self._budget(self.settings.ttl / 6)
         try:
-            answer = self._in_time(lane, partial(self._perform, request), within, same)
+            answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
-            return self._unanswered(request, error)  # type: ignore[no-any-return]
-        self._last_warnings.pop(type(request).__name__, None)
+            return self._answer_after_error(request, error)  # type: ignore[no-any-return]
+        self._logged_warnings.pop(type(request).__name__, None)
         return answer  # type: ignore[no-any-return]
 
-    def wait_for(self, lane: str, work: Callable[[], A], same: object = None) -> A:
-        """Runs work outside a cycle, for a third of the TTL at most. Raises ServerError, also on a timeout."""
+    def wait_for(self, lane: str, work: Callable[[], A], work_key: object = None) -> A:
+        """Runs work outside a cycle, for a third of the TTL at most. Raises ServerError, also on a timeout.
+
+        If work with an equal `work_key` has timed out before, its result is returned and `work` does not run.
+        """
         try:
-            return self._in_time(lane, work, Seconds(self.settings.ttl / 3), same)
+            return self._run_in_lane(lane, work, Seconds(self.settings.ttl / 3), work_key)
         except StillRunning as error:
             raise ServerError(str(error), hint="Try again later, and check the load of this host.") from error
 
@@ -169,24 +186,29 @@ class Driver:
         self._calls.forget(CONFIGURATION)
 
     def _prepare_release(self) -> None:
-        """Ends what a crashed server has left, as a backend without its postmaster can still commit. Then gives a callback
-        a moment to end. In a pause the server's processes belong to the operator.
-        """
-        server, control = self._services.server, self._server.control
-        if not (self._server.running or self.settings.pause or (control and control.cleanly_stopped)):
+        """Ends the processes that a crashed server has left, and gives a running callback a moment to end."""
+        server = self._services.server
+        control = self._server_state.control
+        stopped_cleanly = control is not None and control.cleanly_stopped
+        may_have_crashed = not self._server_state.running and not stopped_cleanly
+        # A backend without its postmaster can still commit. In a pause, the server's processes belong to the operator.
+        if may_have_crashed and not self.settings.pause:
             with suppress(StillRunning, ServerError):  # a killed process that hangs on its disk commits nothing
-                self._in_time(_SERVER, server.end_orphans, self._budget(1.0))
-        patience = self._budget(CALLBACK_WITHIN)
+                self._run_in_lane(_SERVER, server.end_orphans, self._budget(1.0))
+        budget = self._budget(CALLBACK_WITHIN)
         with suppress(StillRunning):
-            self._in_time(CONFIGURATION, partial(server.wait_for_callback, patience), patience)
+            self._run_in_lane(CONFIGURATION, partial(server.wait_for_callback, budget), budget)
 
-    def _in_time(self, lane: str, work: Callable[[], A], within: Seconds, same: object = None) -> A:
-        """Raises StillRunning shortly after `within`, so that work with its own timeout can report a better error first."""
-        return self._calls.call(lane, work, Seconds(within * 1.1), same)
+    def _run_in_lane(self, lane: str, work: Callable[[], A], budget: Seconds, work_key: object = None) -> A:
+        """Returns the result of `work`, or raises StillRunning.
 
-    def _unanswered(self, request: Request[Any], error: Exception) -> Any:
-        """The answer to a request that timed out, or that failed on the local server."""
-        late = isinstance(error, StillRunning)
+        It waits a little longer than `budget`, so that work with its own timeout can report a better error first.
+        """
+        return self._calls.call(lane, work, Seconds(budget * 1.1), work_key)
+
+    def _answer_after_error(self, request: Request[Any], error: Exception) -> Any:
+        """Returns the answer to a request that timed out, or that failed on the local server."""
+        timed_out = isinstance(error, StillRunning)
         match request:
             case ReadUpstreamHistory() | ReadLeaderLease():
                 return None
@@ -195,14 +217,16 @@ class Driver:
             case ReadActivity():
                 return f"could not read the server's activity: {error}"
             case WriteConf():
-                self.writes_conf = late
+                self.conf_write_timed_out = timed_out
         if _LANES.get(type(request)) != CONFIGURATION:
             return Answer(EffectOutcome.UNKNOWN, str(error))
+        # In this lane only a failed write of the configuration ends the cycle. Any other error is just logged.
         self._warn_once(type(request).__name__, str(error))
-        failed = isinstance(request, WriteConf) and not late
-        return Answer(EffectOutcome.REJECTED if failed else EffectOutcome.APPLIED, str(error))
+        write_failed = isinstance(request, WriteConf) and not timed_out
+        return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
 
     def _perform(self, request: Request[Any]) -> Any:
+        """Calls the service that carries out the request, in the present thread, and returns its answer."""
         services = self._services
         match request:
             case ReadCluster():
@@ -223,7 +247,7 @@ class Driver:
             case AskPeers():
                 return self._ask_peers(request)
             case AskMembers():
-                return leadership.ask_members(self._services, request, self._budget(self._answer_within()))
+                return leadership.ask_members(services, request, self._member_budget())
             case ReadUpstreamHistory(upstream, replayed):
                 return services.server.upstream_history(upstream, self._budget(2.0), replayed=replayed)
             case FindMissingWal(leader, lsn):
@@ -239,7 +263,7 @@ class Driver:
             case ReleaseLease():
                 return leadership.release(services, request, self._budget())
             case StartJob(job):
-                return self._start(job)
+                return self._start_job(job)
             case KillServer(postmaster):
                 services.server.kill_at_once(postmaster)
             case CancelJob(why):
@@ -249,7 +273,7 @@ class Driver:
             case ExtendLease():
                 return leadership.extend_without_store(services, request, self.settings)
             case Quit(reason):
-                self.quitting = reason
+                self.quit_reason = reason
             case WriteConf(conf):
                 services.jobs.note_conf(conf)
                 services.server.write_conf(conf, reload=True)
@@ -272,21 +296,32 @@ class Driver:
                 return store_writes.perform(services, request, Seconds(self.settings.ttl), self._budget())
         return APPLIED
 
-    def _budget(self, most: float | None = None) -> Seconds:
-        """What is left of the cycle's time, at most the settings' retry_timeout."""
-        left = max(min(_LEAST, self.settings.ttl / 20), self._until - self._services.clock.now())
-        return Seconds(min(left, self.settings.retry_timeout if most is None else most))
+    # --- budgets ------------------------------------------------------------------------------------------------------
 
-    def _answer_within(self) -> float:
-        """Seconds that another member has for its answer."""
-        return 1.0 if self.settings.ttl <= 10 else 2.0
+    def _budget(self, limit: float | None = None) -> Seconds:
+        """Returns what is left of the cycle's time, but no more than `limit`, which is `retry_timeout` by default."""
+        smallest = min(_SMALLEST_BUDGET, self.settings.ttl / 20)
+        time_left = max(smallest, self._cycle_deadline - self._services.clock.now())
+        return Seconds(min(time_left, self.settings.retry_timeout if limit is None else limit))
+
+    def _member_budget(self) -> Seconds:
+        """Returns the time that other members have for their answers."""
+        return self._budget(1.0 if self.settings.ttl <= 10 else 2.0)
+
+    def _dcs_read_budget(self) -> Seconds:
+        """Returns the time for reading the DCS. In failsafe mode, a leader keeps half a cycle's time to ask the members."""
+        may_ask_members = self.settings.failsafe_mode and self._lease_lasts(self._services.lease.read())
+        if may_ask_members:
+            return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6))
+        return self._budget()
 
     # --- readings -----------------------------------------------------------------------------------------------------
 
     def _read_cluster(self) -> Cluster | Unreadable:
+        """Reads the DCS, adopts the cluster's settings, and ends this member's leadership if its lock is gone."""
+        budget = self._dcs_read_budget()
         try:
-            budget = self._reading()
-            cluster = self._in_time(_STORE, partial(self._services.store.read, budget=budget), budget)
+            cluster = self._run_in_lane(_STORE, partial(self._services.store.read, budget=budget), budget)
         except StoreUnreachable as error:
             return Unreadable(str(error))
         except StillRunning:
@@ -300,40 +335,33 @@ class Driver:
 
     def _read_server(self) -> ServerState:
         """Reads the server's state. After a timeout it counts as hung, but a leader uses the last state for one TTL."""
-        budget, clock = self._budget(5.0), self._services.clock
+        budget = self._budget(5.0)
+        clock = self._services.clock
         try:
-            self._server = self._in_time(_SERVER, partial(self._services.server.probe, budget), budget)
-            self._server_read_at = clock.now()
-            return self._server
+            self._server_state = self._run_in_lane(_SERVER, partial(self._services.server.probe, budget), budget)
         except StillRunning:
-            if self._services.lease.read().held and clock.now() < self._server_read_at + self.settings.ttl:
-                return self._server
-            return replace(self._server, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
+            last_state_is_recent = clock.now() < self._server_read_at + self.settings.ttl
+            if self._services.lease.read().held and last_state_is_recent:
+                return self._server_state
+            return replace(self._server_state, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
+        self._server_read_at = clock.now()
+        return self._server_state
 
     def _ask_peers(self, request: AskPeers) -> tuple[PeerStatus, ...]:
-        budget, path = self._budget(self._answer_within()), schema.DETAILED if request.current else None
-        asked = tuple(each for each in request.members if each[0] not in request.silent)
-        answers = iter(self._services.client.status(asked, budget=budget, optional=request.optional, path=path))
+        """Returns the status of each member in the request. One whose host answers no probe is not asked."""
+        budget = self._member_budget()
+        path = schema.DETAILED if request.current else None
+        members_to_ask = tuple((name, url) for name, url in request.members if name not in request.silent)
+        answers = iter(self._services.client.status(members_to_ask, budget=budget, optional=request.optional, path=path))
         return tuple(
             PeerStatus(name, False, problem="its host answers no probe") if name in request.silent else next(answers)
             for name, _ in request.members
         )
 
-    def _reading(self) -> Seconds:
-        """The budget for reading the DCS. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
-        asks = self.settings.failsafe_mode and self._lease_lasts(self._services.lease.read())
-        return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6) if asks else None)
-
-    def _log_notes(self, notes: tuple[str, ...]) -> None:
-        """Logs what is wrong in the DCS, once for each change."""
-        for note in notes:
-            if note not in self._last_notes:
-                log.warning("in the DCS: %s", note)
-        self._last_notes = notes
-
     # --- jobs and warnings --------------------------------------------------------------------------------------------
 
-    def _start(self, job: Job) -> Answer:
+    def _start_job(self, job: Job) -> Answer:
+        """Starts the job, unless it would make the server writable without a lease, or could collide with a late call."""
         if job.makes_writable and not self.may_write():
             return Answer(EffectOutcome.REJECTED, "the lease has nearly expired, or the fence process is not running")
         if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # a late write could overwrite the job's files
@@ -344,9 +372,16 @@ class Driver:
         refusal = self._services.jobs.start(job)
         return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)
 
-    def _warn_once(self, what: str, text: str) -> None:
-        """Logs a warning once. Texts that differ only in WAL positions count as the same."""
-        same = _POSITION.sub("", text)
-        if self._last_warnings.get(what) != same:
-            self._last_warnings[what] = same
+    def _log_notes(self, notes: tuple[str, ...]) -> None:
+        """Logs each problem in the DCS's documents that the previous reading did not have."""
+        for note in notes:
+            if note not in self._logged_notes:
+                log.warning("in the DCS: %s", note)
+        self._logged_notes = notes
+
+    def _warn_once(self, subject: str, text: str) -> None:
+        """Logs a warning, unless it repeats the last one about that subject. WAL positions in the text are not compared."""
+        without_positions = _WAL_POSITION.sub("", text)
+        if self._logged_warnings.get(subject) != without_positions:
+            self._logged_warnings[subject] = without_positions
             log.warning("%s", text)

@@ -103,11 +103,11 @@ class Loop:
 
     def run(self) -> str:
         """Runs cycles until `stop`, or until a cycle decides to end the agent. Returns that cycle's reason, if any."""
-        while not self._may_end() and not self._driver.quitting:
+        while not self._may_end() and not self._driver.quit_reason:
             self._wait()
             if not self._may_end():
                 self.turn()
-        return self._driver.quitting
+        return self._driver.quit_reason
 
     def _may_end(self) -> bool:
         return self._stopping and self._exit_switchover.done()
@@ -214,7 +214,7 @@ class Loop:
         """Publishes the result of a completed cycle, even one that a failed effect cut short, and plans the next."""
         view, decision, now = result.view, result.decision, self._services.clock.now()
         self.memory, self._decided = decision.memory, True
-        if self._driver.writes_conf:
+        if self._driver.conf_write_timed_out:
             self.memory = self.memory._replace(conf=None)
         self._last_cycle = now
         self._services.published_state.set_decision(view, decision, now)

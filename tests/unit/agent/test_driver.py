@@ -333,7 +333,7 @@ def test_history_is_written_from_the_servers_own(agent: FakeAgent) -> None:
 
 def test_quitting_is_noted(agent: FakeAgent) -> None:
     agent.driver.perform(Quit("another cluster's data"))
-    assert agent.driver.quitting == "another cluster's data"
+    assert agent.driver.quit_reason == "another cluster's data"
 
 
 def test_a_promise_keeps_the_leader_lock_from_being_taken(agent: FakeAgent) -> None:

@@ -81,7 +81,7 @@ def test_a_configuration_that_is_still_written_holds_up_a_start_and_no_stop(stuc
     agent = FakeAgent()
     driver = hanging(agent, stuck, Settings())
     driver.begin()
-    assert driver.perform(WriteConf(ServerConfig())).outcome is EffectOutcome.APPLIED and driver.writes_conf
+    assert driver.perform(WriteConf(ServerConfig())).outcome is EffectOutcome.APPLIED and driver.conf_write_timed_out
     assert driver.perform(StartJob(StartStandby())).outcome is EffectOutcome.REJECTED
     assert driver.perform(StartJob(Stop())).outcome is EffectOutcome.APPLIED
     assert agent.jobs.wait(PATIENCE)
@@ -132,7 +132,7 @@ def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_un
     agent.driver._calls = TimedCalls(wait)
     agent.write("initialize", "7000000000000000001")
     agent.write("config", '{"ttl":5,"loop_wait":1,"retry_timeout":1}')
-    assert after_a_turn(lambda: agent.driver.writes_conf)
+    assert after_a_turn(lambda: agent.driver.conf_write_timed_out)
     agent.clock.sleep(Seconds(1))
     assert after_a_turn(lambda: agent.cycles == agent.clock.now()) and agent.lease.read().held
     assert agent.loop.memory.conf is None and agent.shared_store.values().keys() >= {"leader", "members/a"}
