@@ -1,4 +1,4 @@
-"""Decides when a cycle runs, and hands its result on. Runs one cycle at a time, and does not interpret views.
+"""The loop decides when a cycle runs, and hands its result on. It runs one cycle at a time, and does not interpret views.
 
 A cycle runs when the loop is woken (a key changed, a command arrived, a job ended, the lease was lost), when the postmaster
 exits, when a probe of the server shows a change, and at the time that the last decision set. All wakeups during a cycle
@@ -35,26 +35,32 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-MOST_A_SECOND = 20
-_SHORTEST, _LONGEST = 0.05, 1.0
+_MOST_CYCLES_A_SECOND = 20
+_SHORTEST_BACKOFF = 0.05
+_LONGEST_BACKOFF = 1.0
 
 
 class Backoff:
-    """Seconds to wait after a failed cycle: none after the first, then 50 ms, doubling up to 1 s."""
+    """The loop does not wait after the first failed cycle. After the second it waits 50 ms, and doubles that up to 1 s."""
 
     def __init__(self) -> None:
         self._failures = 0
 
     def failed(self) -> float:
+        """Counts a failed cycle, and returns the seconds to wait before the next one."""
         self._failures += 1
-        return 0.0 if self._failures == 1 else min(_LONGEST, _SHORTEST * 2 ** min(self._failures - 2, 10))
+        if self._failures == 1:
+            return 0.0
+        doublings = min(self._failures - 2, 10)
+        return min(_LONGEST_BACKOFF, _SHORTEST_BACKOFF * 2.0**doublings)
 
     def worked(self) -> None:
+        """Forgets the failures, because a cycle has succeeded."""
         self._failures = 0
 
 
 class Loop:
-    """Runs in the main thread. `stop` and `ask_reload` may be called from anywhere, signal handlers too."""
+    """The loop runs in the main thread. Any thread or signal handler may call `stop` and `ask_reload`."""
 
     def __init__(
         self,
@@ -75,29 +81,30 @@ class Loop:
         self.host = host
         self._reload = reload
         self.memory = Memory(settings=driver.settings)
-        self._last_cycle = services.clock.now()
-        self._decided = False
-        """Whether any cycle has completed."""
-        self._recent: deque[Instant] = deque(maxlen=MOST_A_SECOND)
+        self._last_cycle_ended_at = services.clock.now()
+        self._has_completed_cycle = False
+        self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
         self._backoff = Backoff()
         self._wake_at = Instant(0)
+        """The next cycle starts at this time, unless the loop is woken earlier."""
         self._not_before = Instant(0)
+        """No cycle starts before this time, even if the loop is woken."""
         self._watched_view: View | None = None
-        """The last cycle's view, while the server is only watched for changes between cycles."""
+        """If the server is to be probed between cycles, the probes are compared with this view."""
         self._cycle_log = cycle_log.CycleLog()
-        self._last_bug = ""
+        self._last_unexpected_error = ""
         self._stopping = False
         self._exit_switchover = ExitSwitchover(services)
         self._fence_error_logged = False
         self._reload_requested = False
 
     def stop(self) -> None:
-        """The loop ends before the next cycle, or once another member is the leader."""
+        """Asks the loop to end before the next cycle. A leader that switches over on exit waits for that first."""
         self._stopping = True
         self._wakeup.set()
 
     def ask_reload(self) -> None:
-        """The configuration is read again before the next cycle."""
+        """Asks the loop to read the configuration again before the next cycle."""
         self._reload_requested = True
         self._wakeup.set()
 
@@ -116,45 +123,59 @@ class Loop:
         """Runs at most one command, then one cycle. No command runs before the first cycle has completed."""
         self._wakeup.clear()
         now = self._services.clock.now()
-        self._recent.append(now)
-        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, self._last_cycle))
+        self._recent_cycle_starts.append(now)
+        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, self._last_cycle_ended_at))
         try:
             self._ensure_fence()
             if self._reload_requested:
                 self._read_configuration()
             view = self._services.published_state.last_view
-            if self._decided and (command := self._services.command_queue.take()):
+            if self._has_completed_cycle and (command := self._services.command_queue.take()):
                 self._executor.execute(command, view)
             self._executor.begin_scheduled(view)
-            self._after(self._cycle())
+            result = self._run_cycle()
+            ended_at = self._services.clock.now()
+            self._publish(result, ended_at)
+            self._plan_next_cycle(result, ended_at)
         except Exception as error:  # noqa: BLE001 - the loop survives any error; without progress the lease ends
-            self._log_bug(error)
+            self._log_unexpected(error)
+            self._back_off(self._services.clock.now(), at_least=_SHORTEST_BACKOFF)
+
+    # --- between cycles -----------------------------------------------------------------------------------------------
 
     def _wait(self) -> None:
-        """Returns once the loop is woken, the postmaster exits, or the next cycle is due."""
-        now = self._services.clock.now()
-        earliest = self._not_before
-        if len(self._recent) == MOST_A_SECOND:
-            earliest = max(earliest, Instant(self._recent[0] + 1.0))
-        if earliest > now:
-            self._services.clock.sleep(Seconds(earliest - now))
-        while (left := self._wake_at - self._services.clock.now()) > 0 and not self._may_end():
-            rest = min(left, reconcile.WATCH_EVERY) if self._watched_view else left
-            woken = self._wakeup.wait(rest, self._services.server.postmaster_fd())
-            if woken or (left > rest and not self._unchanged()):
+        """Returns once the loop is woken, the postmaster exits, a probe shows a change, or the next cycle is due."""
+        clock = self._services.clock
+        delay = self._earliest_start() - clock.now()
+        if delay > 0:
+            clock.sleep(Seconds(delay))
+        while (time_left := self._wake_at - clock.now()) > 0 and not self._may_end():
+            timeout = min(time_left, reconcile.WATCH_EVERY) if self._watched_view else time_left
+            if self._wakeup.wait(timeout, self._services.server.postmaster_fd()):
+                return
+            probe_is_due = timeout < time_left
+            if probe_is_due and self._server_has_changed():
                 return
 
-    def _unchanged(self) -> bool:
-        """Probes the server, and returns whether it is unchanged since the last cycle."""
+    def _earliest_start(self) -> Instant:
+        """Returns the first moment at which the backoff and the limit on cycles in a second allow another cycle."""
+        if len(self._recent_cycle_starts) < _MOST_CYCLES_A_SECOND:
+            return self._not_before
+        return max(self._not_before, Instant(self._recent_cycle_starts[0] + 1.0))
+
+    def _server_has_changed(self) -> bool:
+        """Probes the server, and returns whether its state calls for a cycle."""
         assert self._watched_view is not None
+        previous_view = self._watched_view
         try:
             self._driver.begin()
-            last, server = self._watched_view, self._driver.perform(ReadServer())
-            self._watched_view = replace(last, server=server)  # the next probe shows whether standbys have confirmed this
-            return reconcile.unchanged(last, server)
+            server = self._driver.perform(ReadServer())
+            # The next probe is compared with this one, to see whether the standbys have confirmed this one's position.
+            self._watched_view = replace(previous_view, server=server)
+            return not reconcile.unchanged(previous_view, server)
         except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
             log.debug("a probe of the server failed: %r", error)
-            return False
+            return True
 
     def _ensure_fence(self) -> None:
         """Replaces a dead fence process. Without one no server may become writable."""
@@ -177,79 +198,103 @@ class Loop:
         except PgctlError as error:
             log.error("the new configuration is not used: %s  hint: %s", error, error.hint)
 
-    def _cycle(self) -> CycleResult:
-        """Runs one cycle to its end."""
-        clock, jobs = self._services.clock, self._services.jobs
+    # --- one cycle ----------------------------------------------------------------------------------------------------
+
+    def _run_cycle(self) -> CycleResult:
+        """Runs one cycle to its end: passes each of its requests to the driver, and sends the answer back."""
         self._driver.begin()
-        fault = leadership.check_watchdog(self._services, self._driver.settings)
-        host, scheduled = self.host, self._executor.scheduled
-        if scheduled is not None or fault is not None:
-            host = replace(host, scheduled_restart=scheduled, watchdog_error=fault or "")
-        start = View(
-            clock.now(),
-            clock.wall(),
-            host,
-            memory=self.memory,
-            lease=self._services.lease.read(),
-            job=jobs.latest(),
-            member_request=self._executor.current_request,
-            promise=self._services.promise.read(),
-            logical=self._services.logical_slots.result(),
-            config_request=self._executor.config_request,
-            forgotten=self._executor.forgotten,
-            hazard=self._services.published_state.inspection.hazard,
-            silent=self._services.hosts.silent,
-        )
-        steps = cycle.cycle(start, RULES)
-        request = next(steps)
+        initial_view = self._initial_view()
+        requests = cycle.cycle(initial_view, RULES)
+        request = next(requests)
         while True:
             try:
-                request = steps.send(self._driver.perform(request))
+                request = requests.send(self._driver.perform(request))
             except StopIteration as end:
                 result: CycleResult = end.value
-                jobs.forget(start.job)
+                self._services.jobs.forget(initial_view.job)
                 return result
 
-    def _after(self, result: CycleResult) -> None:
-        """Publishes the result of a completed cycle, even one that a failed effect cut short, and plans the next."""
-        view, decision, now = result.view, result.decision, self._services.clock.now()
-        self.memory, self._decided = decision.memory, True
+    def _initial_view(self) -> View:
+        """Checks the watchdog, and returns what the agent knows before the cycle has read anything."""
+        services = self._services
+        watchdog_error = leadership.check_watchdog(services, self._driver.settings)
+        scheduled_restart = self._executor.scheduled
+        host = self.host
+        if scheduled_restart is not None or watchdog_error is not None:
+            host = replace(host, scheduled_restart=scheduled_restart, watchdog_error=watchdog_error or "")
+        return View(
+            services.clock.now(),
+            services.clock.wall(),
+            host,
+            memory=self.memory,
+            lease=services.lease.read(),
+            job=services.jobs.latest(),
+            member_request=self._executor.current_request,
+            promise=services.promise.read(),
+            logical=services.logical_slots.result(),
+            config_request=self._executor.config_request,
+            forgotten=self._executor.forgotten,
+            hazard=services.published_state.inspection.hazard,
+            silent=services.hosts.silent,
+        )
+
+    def _publish(self, result: CycleResult, now: Instant) -> None:
+        """Keeps the memory of a completed cycle, and hands its result to the other threads and to the log.
+
+        A cycle that a failed effect has cut short counts as completed.
+        """
+        services = self._services
+        view = result.view
+        decision = result.decision
+        self.memory = decision.memory
         if self._driver.conf_write_timed_out:
-            self.memory = self.memory._replace(conf=None)
-        self._last_cycle = now
-        self._services.published_state.set_decision(view, decision, now)
+            self.memory = self.memory._replace(conf=None)  # so that the next cycle requests the write again
+        self._has_completed_cycle = True
+        self._last_cycle_ended_at = now
+
+        services.published_state.set_decision(view, decision, now)
         self._lease_renewer.note_progress(LoopProgress(view.settings, now, now))
-        self._services.hosts.follow(host_loss.watch(view))
-        self._cycle_log.write(view, decision, self._services.lease.read().left(now), result.failure)
-        self._executor.answer_pending(view, decision, self._services.jobs.latest())
+        services.hosts.follow(host_loss.watch(view))
+        self._cycle_log.write(view, decision, services.lease.read().left(now), result.failure)
+        self._executor.answer_pending(view, decision, services.jobs.latest())
         self._watcher.awaited = store_watcher.awaited_changes(
             view,
             decision,
-            self._services.store.revision,
-            self._services.jobs.running,
+            services.store.revision,
+            services.jobs.running,
             waiting_for_members=self._executor.waiting_for_members,
         )
-        self._wake_at, self._not_before = decision.wake_at, now
-        self._watched_view = replace(view, memory=decision.memory) if decision.watch_server else None
-        if result.failure is not None:
-            self._wake_at = self._not_before = Instant(now + self._backoff.failed())
-        else:
-            self._backoff.worked()
-        given_up = any(isinstance(effect, ReleaseLease) for effect in decision.effects)
-        lead_lost = view.lease.held and not self._services.lease.read().held and not given_up
-        if lead_lost or not self._services.command_queue.empty:
-            self._wake_at = now
-        scheduled = self._executor.wake_in()
-        if scheduled is not None:
-            self._wake_at = min(self._wake_at, Instant(now + scheduled))
 
-    def _log_bug(self, error: Exception) -> None:
-        """Logs an unexpected error, with its traceback once; no progress is noted."""
-        text = re.sub(r"\d+", "#", repr(error))
-        if text != self._last_bug:
+    def _plan_next_cycle(self, result: CycleResult, now: Instant) -> None:
+        """Sets the time of the next cycle, and whether the server is probed until then."""
+        decision = result.decision
+        self._watched_view = replace(result.view, memory=decision.memory) if decision.watch_server else None
+        if result.failure is None:
+            self._backoff.worked()
+            self._not_before = now
+            self._wake_at = decision.wake_at
+        else:
+            self._back_off(now)
+
+        released_lock = any(isinstance(effect, ReleaseLease) for effect in decision.effects)
+        lease_has_ended = result.view.lease.held and not self._services.lease.read().held
+        lost_lock = lease_has_ended and not released_lock
+        command_waits = not self._services.command_queue.empty
+        if lost_lock or command_waits:
+            self._wake_at = now
+        if (executor_due_in := self._executor.wake_in()) is not None:
+            self._wake_at = min(self._wake_at, Instant(now + executor_due_in))
+
+    def _back_off(self, now: Instant, at_least: float = 0.0) -> None:
+        """Plans the cycle that follows a failed one. No wakeup can bring it forward."""
+        self._not_before = Instant(now + max(at_least, self._backoff.failed()))
+        self._wake_at = self._not_before
+
+    def _log_unexpected(self, error: Exception) -> None:
+        """Logs an unexpected error. The traceback is left out if the error differs from the last one only in numbers."""
+        without_numbers = re.sub(r"\d+", "#", repr(error))
+        if without_numbers != self._last_unexpected_error:
             log.exception("an unexpected error ended this cycle; the next one follows")
         else:
             log.error("the same error ended this cycle: %r", error)
-        self._last_bug = text
-        now = self._services.clock.now()
-        self._wake_at = self._not_before = Instant(now + max(_SHORTEST, self._backoff.failed()))
+        self._last_unexpected_error = without_numbers
