@@ -1,5 +1,6 @@
 """What this feature adds to the verdict on a cluster. Pure."""
 
+import math
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
@@ -23,8 +24,10 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
 def _restorable(state: RepositoryState, now: float) -> str:
     if not state.restorable_from:
         return "nothing is restorable yet"
-    first = datetime.fromtimestamp(state.restorable_from, UTC)
-    return f"restorable from {first:%b} {first.day} {first:%H:%M} UTC to {show_span(now - state.restorable_to)} ago"
+    # The minute is rounded up, and an old date has its year, so that `recover --to` accepts the time as it is printed.
+    first = datetime.fromtimestamp(math.ceil(state.restorable_from / 60) * 60, UTC)
+    year = f" {first.year}" if now - state.restorable_from > 360 * 86400 else ""
+    return f"restorable from {first:%b} {first.day}{year} {first:%H:%M} UTC to {show_span(now - state.restorable_to)} ago"
 
 
 def _tested(state: RepositoryState, now: float) -> str:

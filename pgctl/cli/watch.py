@@ -77,7 +77,7 @@ class _Screen:
         picture, warnings = _Picture(), _Picture()
         with redirect_stdout(picture), redirect_stderr(warnings):
             cluster = _print(context, draw)
-        now = f"{context.local_time():%H:%M:%S}"
+        now = f"{context.local_time():%H:%M:%S %Z}"
         if picture.getvalue():
             self._last, self._last_at = picture.getvalue(), now
         age = "" if now == self._last_at else f", the members as of {self._last_at}" if self._last_at else ""

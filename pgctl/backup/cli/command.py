@@ -59,7 +59,7 @@ def recover(
         return context.print_output(forecast.render(found.scope, expected))
     context.print_message(*expected.steps, f"Writes wait: {expected.writes.text}.", f"Lost: {expected.loss}.")
     if not force and not (there and only):
-        prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_text(to)}?")
+        prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_exact_text(to)}?")
     again = plan.command(found.scope, member, to, only=only)
     before = follow.last_recovery(context, member)
     if plan.alone(found) and not only:
@@ -76,21 +76,23 @@ def recover(
     text = follow.wait(context, found.scope, member, to, None if there else before)
     follow.print_repository(context, found, member)
     if only:
-        value = {"cluster": found.scope, "member": member.name, "to": times.to_text(to)}
+        value = {"cluster": found.scope, "member": member.name, "to": times.to_exact_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))
         _print_links(context, member, plan.command(found.scope, member, to, only=False))
         _print_usage(context, found, member)
         return ExitCode.DONE
     now = context.read_cluster(found.scope)  # another member may be the leader by now
-    context.sent_requests[:] = [f"{member.name} becomes the leader of {found.scope}, with the data of {times.to_text(to)}"]
+    context.sent_requests[:] = [
+        f"{member.name} becomes the leader of {found.scope}, with the data of {times.to_exact_text(to)}"
+    ]
     follow.hand_over(context, now, member, to, again)
     return _finish(context, now, member, to)
 
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
     """Prints the result. `before` is the cluster under its former leader."""
-    line = f"{before.scope} is back at {times.to_text(to)}, and {member.name} is the leader"
-    value = {"cluster": before.scope, "member": member.name, "to": times.to_text(to), "result": "recovered"}
+    line = f"{before.scope} is back at {times.to_exact_text(to)}, and {member.name} is the leader"
+    value = {"cluster": before.scope, "member": member.name, "to": times.to_exact_text(to), "result": "recovered"}
     context.print_output(formats.single_result(line, value))
     kept = f"today's data is on {before.leader_name}, in <data_dir>.diverged-<date>"
     context.print_message(f"{kept}: delete it once you do not need it")

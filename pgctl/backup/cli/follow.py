@@ -52,7 +52,7 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, be
     if before is not None and last.get("at") != before and last.get("failed"):
         return RequestOutcome.FAILED, str(last["failed"])
     if status.state == State.RESTORED:
-        return RequestOutcome.DONE, f"has the data of {times.to_text(to)}"
+        return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
     failure = str(explanation.get("last_failure") or "")
     return RequestOutcome.FAILED if failure else RequestOutcome.STARTED, failure or status.state
 

@@ -96,7 +96,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     if backup is None:
         first = backup_lists.oldest(own, line)
         raise PgctlError(
-            f"there is no backup from before {times.to_text(to)}",
+            f"there is no backup from before {times.to_exact_text(to)}",
             detail=f"{found.archive}, as {member.name} sees it, has {len(own) or 'no'} backups of {cluster.scope}",
             hint=f"The earliest possible recovery target is {_local(first.ended)}." if first else "",
         )
@@ -164,7 +164,7 @@ def _backups(context: CommandContext, member: Member, to: datetime) -> BackupLis
 
 def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:
     """Returns what the recovery would do. `plan` is None if the member has that data already."""
-    at, leader = times.to_text(to), cluster.leader_name
+    at, leader = times.to_exact_text(to), cluster.leader_name
     steps = [f"{member.name} has the data of {at}, or is on its way there."]
     if plan is not None:
         size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""

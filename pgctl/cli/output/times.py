@@ -1,44 +1,55 @@
-"""Parses times as people write them.
+"""Parses times as people write them, and as pgctl, PostgreSQL and pgBackRest print them. All options use this parser.
 
-The forms are `now`; `+30m`, `in 2 hours`; and any unambiguous date and time, such as ISO 8601, `19.12.2026 2:00`,
+The forms are `now`; `+30m`, `in 2 hours`; seconds since 1970; and a date and time such as ISO 8601, `19.12.2026 2:00`,
 `tomorrow 11 PM` or the output of `date`. A time in the past may also be relative: `2h`, `30 minutes ago`. Without a date,
-`02:00` and `sunday 02:00` are the next such time, or the last one where the past is meant. The default zone is local.
+`02:00` and `sunday 02:00` are the next such time, or the last one where the past is meant. The default zone is this host's.
+A text that can mean more than one moment, or none, is refused with the reason.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from datetime import UTC, date, datetime, time, timedelta
+from typing import NamedTuple
 
+from pgctl.cli.output import time_zones
+from pgctl.cli.output.time_zones import Zone
 from pgctl.primitives.errors import UsageError
-from pgctl.primitives.units import Wall, parse_seconds
+from pgctl.primitives.units import Wall, parse_duration
 
-_PART = r"(\d+(?:\.\d+)?|an?\b)\s*([a-z]+)\s*"
-"""A number and its unit, of which a duration has one or more: `1h30m`."""
-_UNITS = {"m": 60, "mins": 60, "hr": 3600, "hrs": 3600, "w": 604800} | {
-    f"{word}{plural}": seconds
-    for word, seconds in {"sec": 1, "second": 1, "minute": 60, "hour": 3600, "day": 86400, "week": 604800}.items()
-    for plural in ("", "s")
-}
-"""Units that `parse_seconds` does not know."""
-_OFFSET = r"(?:utc|gmt)?([+-])(\d{1,2}):?([0-5]\d)?"
-"""`UTC+1` is an hour ahead of UTC, as people mean it. POSIX has the opposite sign."""
+_EPOCH_SECONDS = r"@?(\d{10})(?:\.(\d{1,9}))?"
+_BACKUP_LABEL = r"\d{8}-\d{6}F(_\d{8}-\d{6}[DI])?"
 _WORDS = (
-    ("clock", r"\d{1,2}(:\d{2}){1,2}([ap]m)?|\d{1,2}[ap]m"),
-    ("offset", _OFFSET),
+    ("clock", r"\d{1,2}(:\d{2}){1,2}(\.\d+)?([ap]m)?|\d{1,2}[ap]m"),
+    ("offset", time_zones.OFFSET),
     ("weekday", r"(mon|tues?|wed(nes)?|thu(rs)?|fri|sat(ur)?|sun)(day)?"),
     ("date", r"\d.*|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*|today|tomorrow|yesterday"),
     ("zone", r"[a-z][\w/+-]*"),
 )
 """The kinds of words in a time. The first pattern that matches counts."""
-_SPACES = ((r"\(.*?\)|,|\bat\b|(?<=\d)T(?=\d)", " "), (r"\s+([ap]m)\b", r"\1"), (r"(:\d{2}|[ap]m)(Z\b|[+-]\d)", r"\1 \2"))
-"""Substitutions that put a blank between words, and remove blanks within a word."""
-_CLOCKS = ("%H:%M", "%H:%M:%S", "%I:%M%p", "%I:%M:%S%p", "%I%p")
+_SUBSTITUTIONS = (
+    (r"(:\d{2}:\d{2}),(\d{3}|\d{6})(?!\d)", r"\1.\2"),  # the agent's log has a comma before the milliseconds
+    (r"(\.\d{6})\d+", r"\1"),  # etcd has nanoseconds
+    (r"\(.*?\)|,|\bat\b|(?<=\d)T(?=\d)", " "),
+    (r"\s+([ap]m)\b", r"\1"),
+    (r"(:\d{2}(?:\.\d+)?|[ap]m|\d{4}-\d{2}-\d{2})(Z\b|UTC\b|[+-]\d)", r"\1 \2"),
+)
+"""These put a blank between the words of a time, and remove blanks within a word."""
+_CLOCKS = ("%H:%M", "%H:%M:%S", "%H:%M:%S.%f", "%I:%M%p", "%I:%M:%S%p", "%I:%M:%S.%f%p", "%I%p")
 _DATES = ("%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y",
           "%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y", "%d-%b-%Y")  # fmt: skip
 """A date is ambiguous if two of these formats read it differently."""
-_DAYS = {"": 0, "today": 0, "tomorrow": 1, "yesterday": -1}
+_WITHOUT_YEAR = r"[A-Za-z]+ \d{1,2}|\d{1,2} [A-Za-z]+"
+_DAYS = {"today": 0, "tomorrow": 1, "yesterday": -1}
+
+
+class _Parts(NamedTuple):
+    """The parts of a time as it was typed. A part that was left out is None."""
+
+    clock: time
+    day: str | None = None
+    weekday: str | None = None
+    zone: str | None = None
 
 
 def local_time(wall: Wall) -> datetime:
@@ -46,9 +57,19 @@ def local_time(wall: Wall) -> datetime:
     return datetime.fromtimestamp(wall, UTC).astimezone()
 
 
+def to_text(moment: datetime) -> str:
+    """Formats a time like `2030-01-31T18:00:00+01:00`."""
+    return moment.isoformat(timespec="seconds")
+
+
+def to_exact_text(moment: datetime) -> str:
+    """Formats a time as `to_text` does, but keeps a fraction of a second. For a recovery target that fraction matters."""
+    return moment.isoformat()
+
+
 def parse(text: str | None, now: datetime) -> datetime | None:
-    """Parses a time to come, and returns None for "now". `now` carries the local zone. Raises UsageError."""
-    return _parse((text or "now").strip(), now, past=False)
+    """Parses a time to come, and returns None for "now". Raises UsageError."""
+    return _parse((text or "").strip(), now, past=False)
 
 
 def parse_past(text: str | None, now: datetime) -> datetime | None:
@@ -58,110 +79,166 @@ def parse_past(text: str | None, now: datetime) -> datetime | None:
     """
     words = (text or "").strip()
     with suppress(ValueError, OverflowError):
-        return (now - _duration(words.lower().removeprefix("-").removesuffix(" ago"))).replace(microsecond=0)
+        return (now - _span(words.lower().removeprefix("-").removesuffix(" ago"))).replace(microsecond=0)
     return _parse(words, now, past=True)
+
+
+def _span(text: str) -> timedelta:
+    """Parses a duration with a unit and without a sign. A bare number could also be an hour or a year. Raises ValueError."""
+    if text.startswith(("+", "-")) or not text[-1:].isalpha():
+        raise ValueError(text)
+    return timedelta(seconds=parse_duration(text))
 
 
 def _parse(text: str, now: datetime, *, past: bool) -> datetime | None:
     if text.lower() in ("", "now"):
         return None
+    if re.fullmatch(_BACKUP_LABEL, text):
+        hint = "Its digits have no time zone. `pgctl backup list` shows when that backup ended."
+        raise UsageError(f'"{text}" is the name of a backup, and not a time', hint=hint)
+    bare = text.strip("\"'").rstrip(".,:;")  # the quotes of JSON and the end of a sentence are often copied too
     try:
-        if text.startswith("+"):
-            with suppress(ValueError):
-                return now + timedelta(seconds=parse_seconds(text[1:]))
-        if text.lower().startswith(("+", "in ")):
-            return now + _duration(text.lower().removeprefix("+").removeprefix("in ").strip())
-        with suppress(ValueError):
-            found = datetime.fromisoformat(text)
-            return found if found.tzinfo is not None else found.astimezone()
-        return _read(text, now, past=past)
-    except (ValueError, OverflowError, OSError, ZoneInfoNotFoundError):
-        relative = '"30 minutes ago"' if past else "+30min"
-        hint = f'Write it like 2030-01-31T18:00+01:00, 18:00, "sunday 02:00", or {relative}.'
-        raise UsageError(f'"{text}" is not a time', hint=hint) from None
+        if bare.startswith("+"):
+            return now + timedelta(seconds=parse_duration(bare[1:].lower()))
+        if bare.lower().startswith("in "):
+            return now + _span(bare.lower().removeprefix("in "))
+        if epoch := re.fullmatch(_EPOCH_SECONDS, bare):
+            microseconds = int((epoch[2] or "").ljust(6, "0")[:6])
+            return local_time(Wall(int(epoch[1]))).replace(microsecond=microseconds)
+        return _moment(text, _parts(bare), now, past=past)
+    except (ValueError, OverflowError, OSError):
+        raise UsageError(f'"{text}" is not a time', hint=_examples(past=past)) from None
 
 
-def _duration(text: str) -> timedelta:
-    """Parses `90s`, `1h30m` or `an hour`, in lower case. Raises ValueError, OverflowError."""
-    if not text or re.sub(_PART, "", text):
-        raise ValueError(text)
-    parts = ((float(number) if number[0].isdigit() else 1.0, unit) for number, unit in re.findall(_PART, text))
-    return timedelta(seconds=sum(count * (_UNITS.get(unit) or parse_seconds(f"1{unit}")) for count, unit in parts))
+def _examples(*, past: bool) -> str:
+    relative = '"30 minutes ago"' if past else "+30min"
+    return f'Write it like 2030-01-31T18:00+01:00, 18:00, "sunday 02:00", or {relative}.'
 
 
-def _read(text: str, now: datetime, *, past: bool) -> datetime:
-    """Parses words in any order, and recognizes each by its form. Raises ValueError, ZoneInfoNotFoundError, UsageError."""
-    for pattern, blank in _SPACES:
-        text = re.sub(pattern, blank, text, flags=re.IGNORECASE)
-    words: dict[str, list[str]] = {kind: [] for kind, _ in _WORDS}
+# --- from a text to its parts -----------------------------------------------------------------------------------------
+
+
+def _parts(text: str) -> _Parts:
+    """Splits a time into its parts. Raises ValueError."""
+    try:
+        parts = _parts_of_words(text)
+        if parts.day is None or not re.fullmatch(r"\d{4}(-\d{2}-\d{2}\D.+|-?W.+|\d{4}.*)", parts.day):
+            return parts
+    except ValueError:
+        pass
+    # What is left are the rarer forms of ISO 8601, such as 20301231T1800.
+    parsed = datetime.fromisoformat(text)
+    return _Parts(parsed.time(), parsed.date().isoformat(), zone=parsed.tzname())
+
+
+def _parts_of_words(text: str) -> _Parts:
+    """Recognizes each word by its form, so that they may come in any order. Raises ValueError."""
+    for pattern, replacement in _SUBSTITUTIONS:
+        text = re.sub(pattern, replacement, text, flags=re.IGNORECASE)
+    words: dict[str, str] = {}
     for word in text.split():
         kind = next((kind for kind, form in _WORDS if re.fullmatch(form, word, re.IGNORECASE)), None)
-        if kind is None or (words[kind] and kind != "date"):
+        if kind is None or (kind in words and kind != "date"):
             raise ValueError(text)
-        words[kind].append(word)
-    clock = next(_readings(words["clock"][0], _CLOCKS)).time() if words["clock"] else time()
-    zone = _zone((*words["offset"], *words["zone"]), now)
-    day = _date(" ".join(words["date"]), now.astimezone(zone).date())
-    weekday = "".join(words["weekday"])
-    if words["date"]:
-        if not _falls_on(day, weekday):
-            raise UsageError(f"{day} is a {day:%A}, not a {weekday}")
-        return _at(day, clock, zone)
-    if not (words["clock"] or weekday):
+        words[kind] = f"{words[kind]} {word}" if kind in words else word
+    if not words.keys() & {"clock", "date", "weekday"}:
         raise ValueError(text)
-    days = (day + timedelta(days=-count if past else count) for count in range(9))
-    times = (_at(each, clock, zone) for each in days if _falls_on(each, weekday))
-    return next(each for each in times if (each <= now if past else each > now))
+    clocks = list(_readings(words.get("clock", "00:00"), _CLOCKS))
+    if not clocks:
+        raise ValueError(text)
+    return _Parts(clocks[0].time(), words.get("date"), words.get("weekday"), words.get("offset") or words.get("zone"))
 
 
-def _falls_on(day: date, weekday: str) -> bool:
-    """True also if no weekday is named."""
-    return f"{day:%A}".lower().startswith(weekday[:3].lower())
-
-
-def _at(day: date, clock: time, zone: tzinfo | None) -> datetime:
-    """Without a zone it has the local offset of that day, which summer time may have changed."""
-    found = datetime.combine(day, clock)
-    return found.astimezone() if zone is None else found.replace(tzinfo=zone)
-
-
-def _readings(text: str, forms: tuple[str, ...]) -> Iterator[datetime]:
-    """Parses `text` in each format that fits. Raises ValueError if none does."""
-    found = False
+def _readings(text: str, forms: Sequence[str]) -> Iterator[datetime]:
+    """Parses `text` in each format that fits."""
     for form in forms:
-        try:
+        with suppress(ValueError):
             yield datetime.strptime(text, form)  # noqa: DTZ007
-        except ValueError:
-            continue
-        found = True
-    if not found:
-        raise ValueError(text)
 
 
-def _zone(words: tuple[str, ...], now: datetime) -> tzinfo | None:
-    """Returns the zone of an offset or a name. None means the local zone, also for its abbreviation, such as CEST."""
-    local = {datetime(now.year, month, 1).astimezone().tzname() for month in (1, 7)}
-    if not words or words[0].upper() in local:
-        return None
-    if words[0].upper() in ("Z", "UTC", "GMT"):
-        return UTC
-    if offset := re.fullmatch(_OFFSET, words[0], re.IGNORECASE):
-        sign, hours, minutes = offset.groups("0")
-        return timezone(timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
-    return ZoneInfo(words[0])
+# --- from the parts to a moment ---------------------------------------------------------------------------------------
 
 
-def _date(text: str, today: date) -> date:
+def _moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> datetime:
+    """Returns the one moment that the parts mean. Raises UsageError if there are several or none, and ValueError."""
+    zones = time_zones.meanings(parts.zone, now.year)
+    if not zones:
+        raise UsageError(
+            f'"{text}" is not a time', detail=f'"{parts.zone}" is no known time zone', hint=_examples(past=past)
+        )
+    clocks = [(zone, datetime.combine(_day(parts, zone, now, past=past), parts.clock)) for zone in zones]
+    moments = sorted({moment for zone, clock in clocks for moment in zone.moments(clock) if zone.fits(moment)})
+    if parts.day is None:  # of an hour that occurs twice, one may be over already
+        moments = [moment for moment in moments if _is_meant(moment, now, past=past)]
+    if len(moments) == 1:
+        return moments[0]
+    if moments:
+        repeated = "the clocks show this time twice, because summer time ends"
+        cause = repeated if len(zones) == 1 else f"{parts.zone} stands for more than one offset from UTC"
+        raise UsageError(f'"{text}" is ambiguous', detail=cause, hint=_choose_from(moments))
+    zone, clock = clocks[0]
+    nearest = zone.near(clock)
+    if zone.moments(clock):
+        cause = f"on {clock.date()} that zone has {nearest[0].tzname()}, and not {parts.zone}"
+    else:
+        cause = f"on {clock.date()} the clocks skip {clock:%H:%M}, because summer time begins"
+    raise UsageError(f'"{text}" does not exist', detail=cause, hint=_choose_from(nearest))
+
+
+def _choose_from(moments: Sequence[datetime]) -> str:
+    return f"Write it with its offset: {' or '.join(map(to_exact_text, moments))}."
+
+
+def _is_meant(moment: datetime, now: datetime, *, past: bool) -> bool:
+    """Whether the moment lies on the side of `now` that the option asks for."""
+    return moment <= now if past else moment > now
+
+
+def _day(parts: _Parts, zone: Zone, now: datetime, *, past: bool) -> date:
+    """Returns the date that was typed, else the next or the last one on which the time occurs. Raises as `_moment` does."""
+    today = now.astimezone(zone.rules).date()
+    if parts.day is not None:
+        day = _date(parts.day, today, past=past)
+        if not _falls_on(day, parts.weekday):
+            raise UsageError(f"{day} is a {day:%A}, not a {parts.weekday}")
+        return day
+    days = (today + timedelta(days=-count if past else count) for count in range(9))
+    return next(
+        day
+        for day in days
+        if _falls_on(day, parts.weekday)
+        if any(_is_meant(moment, now, past=past) for moment in zone.near(datetime.combine(day, parts.clock)))
+    )
+
+
+def _falls_on(day: date, weekday: str | None) -> bool:
+    """True also if no weekday is named."""
+    return weekday is None or f"{day:%A}".lower().startswith(weekday[:3].lower())
+
+
+def _date(text: str, today: date, *, past: bool) -> date:
     """Parses a date. Raises UsageError if it is ambiguous, and ValueError if it is invalid."""
     if text.lower() in _DAYS:
         return today + timedelta(days=_DAYS[text.lower()])
+    if re.fullmatch(_WITHOUT_YEAR, text):
+        return _in_nearest_year(text, today, past=past)
     days = sorted({reading.date() for reading in _readings(text, _DATES)})
+    if not days:
+        raise ValueError(text)
     if len(days) > 1:
         ways = " or ".join(f"{day:%-d %B %Y}" for day in days)
         raise UsageError(f'"{text}" is ambiguous: {ways}', hint=f"Write it like {days[0]}.")
     return days[0]
 
 
-def to_text(time: datetime) -> str:
-    """Formats a time like `2030-01-31T18:00:00+01:00`."""
-    return time.isoformat(timespec="seconds")
+def _in_nearest_year(text: str, today: date, *, past: bool) -> date:
+    """Completes a date such as `Dec 12`, as `status` prints it. Raises ValueError if it is invalid.
+
+    For a schedule it is the nearest such date and not the next one, so that a date just past is refused instead of being
+    put off for a year.
+    """
+    years = (today.year - 1, today.year, today.year + 1)
+    days = [reading.date() for year in years for reading in _readings(f"{text} {year}", _DATES)]
+    if past:
+        return max(day for day in days if day <= today)
+    return min(days, key=lambda day: abs(day - today))

@@ -147,7 +147,7 @@ def test_a_past_time_may_be_written_like_any_other() -> None:
         "25:00",
         "14:00 PM",
         "10:00 11:00",
-        "Dec 19 10:00",
+        "Dec 32 10:00",
     ],
 )
 def test_what_is_no_time(text: str) -> None:

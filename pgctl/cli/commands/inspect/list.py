@@ -124,7 +124,9 @@ def _judge(problems: Sequence[str]) -> ExitCode:
 
 
 def _now(context: CommandContext) -> str:
-    return f"{context.local_time():%Y-%m-%d %H:%M:%S}"
+    """Returns the local time. Only people get its zone, because scripts parse this line."""
+    now = context.local_time()
+    return f"{now:%Y-%m-%d %H:%M:%S %Z}" if watch.for_people(context) else f"{now:%Y-%m-%d %H:%M:%S}"
 
 
 def read_clusters(context: CommandContext, names: Sequence[str], *, journal: bool = False) -> tuple[Cluster, ...]:
