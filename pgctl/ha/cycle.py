@@ -1,10 +1,10 @@
-"""One cycle as a generator: it yields a request and is sent the answer by the agent's driver.
+"""A cycle reads the DCS and the server, decides, and has the effects of the decision carried out.
 
-It reads the DCS, the server, and what else this view needs; then it decides, and yields the effects one by one. An effect
-that is rejected, or whose outcome is unknown, ends the cycle.
+It does no I/O itself. It is a generator: it yields a request, and the agent's driver sends it the answer. The effects are
+yielded one by one, and the cycle ends early if one is rejected or its outcome is unknown.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -33,79 +33,115 @@ from pgctl.ha.types.effects import (
     Unreadable,
     WriteSync,
 )
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, ShowView, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import ServerState
 
 Cycle = Generator[Request[Any], Any, "CycleResult"]
-
-_QUESTIONS: tuple[tuple[str, Callable[[View], Request[Any] | None]], ...] = (
-    ("failsafe_answers", failsafe.members_to_ask),
-    ("peers", readings.peers),
-    ("upstream_history", readings.upstream_history),
-    ("missing_wal", readings.missing_wal),
-    ("activity", readings.activity),
-)
-"""Fields of a view, and the request that fills each of them if this view needs it. Each sees the answers before it."""
+_Reading = Generator[Request[Any], Any, View]
+"""Such a part of a cycle yields requests, and returns the view with their answers."""
 
 
 @dataclass(frozen=True, slots=True)
 class CycleResult:
-    """The view, the decision, and the answer that ended the effects early, if one did: then the next cycle begins."""
+    """A cycle returns what it saw and what it decided."""
 
     view: View
     decision: Decision
     failure: Answer | None = None
+    """If an effect was not applied, this is its answer. The effects after it were skipped."""
 
 
-def cycle(start: View, rulebook: Rulebook) -> Cycle:
-    """Runs one cycle to its end. `start` has what the agent knows before it reads anything."""
-    cluster = yield ReadCluster()
-    server: ServerState = yield ReadServer()
-    if start.running is not None and not start.busy:
-        # The job may have taken the server since this cycle began, and then a stopped server has not crashed.
-        start = replace(start, job=replace(start.running, taken=(yield ReadJobOwnership())))
-    view = replace(
-        start,
-        host=start.host.reached_at(server.port).holding(server.restored_to),
-        server=server,
-        cluster=cluster if isinstance(cluster, Cluster) else None,
-        dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
-    )
+def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
+    """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
+    view = yield from _read_cluster_and_server(initial_view)
     view = outdated_dcs.corrected(view)
-    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, rulebook.observers)))
+    view = replace(view, memory=update_memory.update(view, rulebook.observers))
+    view = foreign_timeline.keep_out(view)
     if early_loss.just_vanished(view):
-        view = replace(view, memory=view.memory.put(early_loss.after_vanishing(view, (yield ReadClock()))))
+        now = yield ReadClock()
+        view = replace(view, memory=view.memory.put(early_loss.after_vanishing(view, now)))
     yield ShowView(view)
-    if (about_lease := early_loss.question(view)) is not None:
-        view = replace(view, memory=view.memory.put(early_loss.with_answer(view, (yield about_lease))))
-    for field, needed in _QUESTIONS:
-        if (question := needed(view)) is not None:
-            history_read = view.upstream_history_read or field == "upstream_history"
-            view = replace(view, upstream_history_read=history_read, **{field: (yield question)})
-    view = outdated_dcs.corrected(view)  # the other members may know more
-    if view.lease.held and not view.lease.failsafe and lease_nearly_out(view):
-        # It may have been renewed while a slow DCS was read, and then the primary need not stop.
-        view = replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, (yield ReadLeaseDeadline()))))
+
+    view = yield from _ask_further_questions(view)
+    view = outdated_dcs.corrected(view)  # the other members' answers may show what the DCS has lost
+    view = yield from _refresh_lease(view)
+
     decision = decide.decide(view, rulebook)
-    for done, effect in enumerate(decision.effects):
+    for index, effect in enumerate(decision.effects):
         answer: Answer = yield effect
         if isinstance(effect, WriteSync):
             decision = replace(decision, memory=next_step.note_write(decision.memory, effect.revision, answer))
         if answer.outcome is not EffectOutcome.APPLIED:
-            return CycleResult(view, _after_failure(view, decision, done, answer), answer)
+            memory = _memory_after_failure(view, decision, index, answer)
+            return CycleResult(view, replace(decision, memory=memory), answer)
     return CycleResult(view, decision)
 
 
-def _after_failure(view: View, decision: Decision, done: int, answer: Answer) -> Decision:
-    """The memory after an effect that failed: the next cycle compares everything again.
+def _read_cluster_and_server(view: View) -> _Reading:
+    """Reads the DCS and the server, which every cycle needs."""
+    cluster: Cluster | Unreadable = yield ReadCluster()
+    server: ServerState = yield ReadServer()
+    if view.running is not None and not view.busy:
+        # The job may have taken the server since this cycle began, and then a stopped server has not crashed.
+        ownership = yield ReadJobOwnership()
+        view = replace(view, job=replace(view.running, taken=ownership))
+    return replace(
+        view,
+        host=view.host.reached_at(server.port).holding(server.restored_to),
+        server=server,
+        cluster=cluster if isinstance(cluster, Cluster) else None,
+        dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
+    )
 
-    Some things must not be undone: a write of `/failsafe` or `/sync` may still arrive, and a callback has been started.
+
+def _ask_further_questions(view: View) -> _Reading:
+    """Reads what only some views need. Whether a question is asked may depend on the answers before it."""
+    question: Request[Any] | None
+    if (question := early_loss.question(view)) is not None:
+        lease_lasts_until = yield question
+        view = replace(view, memory=view.memory.put(early_loss.with_answer(view, lease_lasts_until)))
+    if (question := failsafe.members_to_ask(view)) is not None:
+        view = replace(view, failsafe_answers=(yield question))
+    if (question := readings.peers(view)) is not None:
+        view = replace(view, peers=(yield question))
+    if (question := readings.upstream_history(view)) is not None:
+        view = replace(view, upstream_history=(yield question), upstream_history_read=True)
+    if (question := readings.missing_wal(view)) is not None:
+        view = replace(view, missing_wal=(yield question))
+    if (question := readings.activity(view)) is not None:
+        view = replace(view, activity=(yield question))
+    return view
+
+
+def _refresh_lease(view: View) -> _Reading:
+    """Reads the lease's deadline again if it seems near.
+
+    Another thread may have renewed the lease while a slow DCS was read, and then the primary need not stop.
     """
-    before, after = view.memory, decision.memory
-    called = any(isinstance(effect, RunCallback) for effect in decision.effects[:done])
-    topology = failsafe.after_failure(before.of(Topology), after.of(Topology))
-    memory = before.put(topology, after.of(OwnSyncWrites), (after if called else before).of(Notified))
-    if isinstance(decision.effects[done], HoldLease | ReclaimLease) and answer.outcome is EffectOutcome.REJECTED:
+    if not view.lease.held or view.lease.failsafe or not lease_nearly_out(view):
+        return view
+    deadline = yield ReadLeaseDeadline()
+    return replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, deadline)))
+
+
+def _memory_after_failure(view: View, decision: Decision, failed_index: int, answer: Answer) -> Memory:
+    """Returns the memory for the next cycle after the effect at `failed_index` was not applied.
+
+    The decision's memory assumes that all effects were applied. So this returns to the memory from before the decision,
+    and keeps only what may have happened all the same.
+    """
+    before = view.memory
+    planned = decision.memory
+    # A write of `/failsafe` or `/sync` may still arrive, and a callback that has started must not run twice.
+    topology = failsafe.after_failure(before.of(Topology), planned.of(Topology))
+    callback_started = any(isinstance(effect, RunCallback) for effect in decision.effects[:failed_index])
+    notified = planned.of(Notified) if callback_started else before.of(Notified)
+    memory = before.put(topology, planned.of(OwnSyncWrites), notified)
+
+    asked_for_lock = isinstance(decision.effects[failed_index], HoldLease | ReclaimLease)
+    if asked_for_lock and answer.outcome is EffectOutcome.REJECTED:
         memory = memory.put(LockRefusals(before.of(LockRefusals).times + 1, answer.reason))
-    return replace(decision, memory=memory._replace(conf=None, fence_armed=None))
+    # The next cycle writes the server's configuration and sets the fence again.
+    return memory._replace(conf=None, fence_armed=None)
