@@ -1,6 +1,7 @@
-"""View → Decision: the guards, then the table of the situation; the first row that holds gives the effects. Pure and total.
+"""This module turns a view into a decision. It does no I/O, and it has a decision for every view.
 
-Also prints the tables for people (`pgctl-agent rules`).
+The guards are tried first, and then the table of the view's situation. The first rule whose facts all hold gives the
+effects. The module also prints the tables for people (`pgctl-agent rules`).
 """
 
 from collections.abc import Callable
@@ -27,48 +28,44 @@ from pgctl.ha.types.effects import (
     WriteFailsafe,
 )
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.rule import Rule
-from pgctl.ha.types.view import Decision, Lease, MemberRequest, View
+from pgctl.ha.types.rule import Plan, Rule
+from pgctl.ha.types.view import Decision, MemberRequest, View
 from pgctl.primitives.units import Instant
 
 PROBE_AFTER_CONF = 0.3
-"""Seconds after which the server has read its new configuration, and says what waits for a restart."""
+"""After this many seconds the server has read its new configuration, and can say which parameters need a restart."""
 
 SHOW_SLOT = 0.1
-"""Seconds after which `/status` has a slot that the leader creates: only the next reading of the server has its position."""
+"""A cycle follows this many seconds after the leader has created a slot, to read its position and put it in `/status`."""
 
 SHOW_JOB = 0.1
-"""Seconds after which the member key says what job is under way: with the next loop it could be ten."""
+"""A cycle follows this many seconds after a job has started, so that the member key shows the job without delay."""
 
 
 def decide(view: View, rulebook: Rulebook) -> Decision:
-    """The decision for a view whose memory is up to date (`update_memory`)."""
-    row, passed_over = rules.match(rulebook.rows_for(view), view)
-    plan = row.then(view)
-    if objection := next(filter(None, (irreversible.objection(view, effect) for effect in plan.effects)), None):
-        row, plan = WITHHOLDING, data.withhold(view, objection)
-    if view.running is not None and any(isinstance(effect, StartJob) for effect in plan.effects):
-        row, plan = INTERRUPTION, replace(INTERRUPTION.then(view), reason=f"{row.id} {row.sentence}")
-    wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)
-    if (confirmed_in := host_loss.wake_in(view)) is not None:
-        wait = min(wait, confirmed_in)
-    if any(isinstance(effect, WriteConf) for effect in plan.effects):
-        wait = min(wait, PROBE_AFTER_CONF)
-    if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):
-        wait = min(wait, SHOW_SLOT)
-    if any(isinstance(effect, StartJob) for effect in plan.effects):
-        wait = min(wait, SHOW_JOB)
-    memory = _noted(plan.memory or view.memory, plan.effects)
-    memory = memory.put(own_events.begin(view, row.id, plan.effects, plan.reason or row.sentence))
-    called, memory = callbacks.changes(view, memory, plan.effects)
+    """Returns the decision for a view. The view's memory must be up to date (`update_memory`)."""
+    rule, passed_over = rules.match(rulebook.rows_for(view), view)
+    plan = rule.then(view)
+    if objection := _first_objection(view, plan):
+        rule = WITHHOLDING
+        plan = data.withhold(view, objection)
+    if view.running is not None and _starts_job(plan):
+        # Only one job runs at a time. The running one is interrupted now, and a later cycle can start the new one.
+        plan = replace(INTERRUPTION.then(view), reason=f"{rule.id} {rule.sentence}")
+        rule = INTERRUPTION
+
+    memory = _remember_effects(plan.memory or view.memory, plan.effects)
+    memory = memory.put(own_events.begin(view, rule.id, plan.effects, plan.reason or rule.sentence))
+    callback_effects, memory = callbacks.changes(view, memory, plan.effects)
+    rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in plan.effects)
     return Decision(
-        rule=row.id,
-        sentence=row.sentence,
+        rule=rule.id,
+        sentence=rule.sentence,
         reason=plan.reason,
-        effects=(*called, *(_signed(effect, row.id, view.member_request) for effect in plan.effects)),
+        effects=(*callback_effects, *rule_effects),
         memory=memory,
-        wake_at=_wake_at(view.now, wait, view.lease, view.margin),
-        facts=tuple(fact.name for fact in row.when),
+        wake_at=_next_cycle_at(view, plan),
+        facts=tuple(fact.name for fact in rule.when),
         passed_over=passed_over,
         wake_on_members=plan.wake_on_members,
         alarm=plan.alarm,
@@ -76,8 +73,20 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     )
 
 
-def _noted(memory: Memory, effects: tuple[Request[Answer], ...]) -> Memory:
-    """The memory with what these effects write to the DCS, the server and the fence, so that it is not repeated."""
+def _first_objection(view: View, plan: Plan) -> str | None:
+    """Returns why an effect of the plan that cannot be undone must wait, or None if none must."""
+    for effect in plan.effects:
+        if objection := irreversible.objection(view, effect):
+            return objection
+    return None
+
+
+def _starts_job(plan: Plan) -> bool:
+    return any(isinstance(effect, StartJob) for effect in plan.effects)
+
+
+def _remember_effects(memory: Memory, effects: tuple[Request[Answer], ...]) -> Memory:
+    """Notes what the effects write to the DCS, the server and the fence, so that the next cycle does not repeat it."""
     for effect in effects:
         match effect:
             case MoveFence(armed):
@@ -94,30 +103,51 @@ def _noted(memory: Memory, effects: tuple[Request[Answer], ...]) -> Memory:
     return memory
 
 
-def _wake_at(now: Instant, wait: float, lease: Lease, margin: float) -> Instant:
-    """The next cycle: after `wait` seconds, or earlier, when the lease has just the time left that an orderly stop needs."""
-    left = lease.left(now) - 2 * margin
-    return Instant(now + (min(wait, left + 0.01) if left > 0 else wait))
+def _next_cycle_at(view: View, plan: Plan) -> Instant:
+    """Returns when the next cycle is due: after `loop_wait`, or earlier if the plan or the lease needs that."""
+    waits = [view.settings.loop_wait]
+    if plan.wake_in is not None:
+        waits.append(plan.wake_in)
+    if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
+        waits.append(host_loss_confirmed_in)
+    if any(isinstance(effect, WriteConf) for effect in plan.effects):
+        waits.append(PROBE_AFTER_CONF)
+    if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):
+        waits.append(SHOW_SLOT)
+    if _starts_job(plan):
+        waits.append(SHOW_JOB)
+    # If the lease is not renewed, a cycle must run as soon as it has only the time left that an orderly stop needs.
+    must_stop_in = view.lease.left(view.now) - 2 * view.margin
+    if must_stop_in > 0:
+        waits.append(must_stop_in + 0.01)
+    return Instant(view.now + min(waits))
 
 
-def _signed(effect: Request[Answer], rule: str, request: MemberRequest | None) -> Request[Answer]:
-    """A job names the rule that started it, for the log, and the request that it fulfils, for whoever waits for that."""
+def _with_origin(effect: Request[Answer], rule_id: str, request: MemberRequest | None) -> Request[Answer]:
+    """Marks a job with the rule that starts it and the request that it fulfils. Any other effect is returned as it is.
+
+    The log shows the rule. The request's id lets the agent answer the client that waits for the job.
+    """
     if not isinstance(effect, StartJob):
         return effect
-    number = request.id if request is not None and isinstance(effect.job, request.fulfilled_by) else 0
-    return replace(effect, job=replace(effect.job, rule=rule, request_id=number))
+    request_id = request.id if request is not None and isinstance(effect.job, request.fulfilled_by) else 0
+    return replace(effect, job=replace(effect.job, rule=rule_id, request_id=request_id))
+
+
+# --- the tables, for people -------------------------------------------------------------------------------------------
 
 
 def show(rulebook: Rulebook, write: Callable[[str], object]) -> None:
-    """Prints every table: id, sentence, the facts that must hold, the action."""
-    tables = {f"{name}: {name.meaning}": rows for name, rows in rulebook.tables.items()}
-    for title, rows in {"guards: in every cycle, before all else": rulebook.guards, **tables}.items():
+    """Prints every rule of every table, with its ids, its sentence, the facts that must hold, and its action."""
+    tables = {"guards: in every cycle, before all else": rulebook.guards}
+    tables |= {f"{situation}: {situation.meaning}": table for situation, table in rulebook.tables.items()}
+    for title, table in tables.items():
         write(title)
-        for row in rows:
-            write(f"  {', '.join(row.ids):<10} {row.sentence}")
-            write(f"             when {conditions(row)} -> {row.then.__name__.replace('_', ' ')}")
+        for rule in table:
+            write(f"  {', '.join(rule.ids):<10} {rule.sentence}")
+            write(f"             when {conditions(rule)} -> {rule.then.__name__.replace('_', ' ')}")
 
 
-def conditions(row: Rule, between: str = "; ") -> str:
-    """What must hold for a row, in words."""
-    return between.join(fact.sentence for fact in row.when) or "always"
+def conditions(rule: Rule, separator: str = "; ") -> str:
+    """Returns, in words, the facts that must hold for a rule."""
+    return separator.join(fact.sentence for fact in rule.when) or "always"
