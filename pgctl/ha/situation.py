@@ -1,7 +1,17 @@
-"""Which of sixteen situations a view is: the first that holds picks the table that is tried after the guards.
+"""Every view is in exactly one of sixteen situations, and the situation picks the table that is tried after the guards.
 
-Some are split by whether this member is the leader: what a leader does about a pause or a server that is down has nothing in
-common with what others do. A standby cluster's leader keeps a standby, and so has a table of its own.
+A rule's id begins with the name of its situation, as in `lame.90`. Logs, metrics and the event history contain those ids,
+so the names cannot change. Four of them need an explanation:
+
+* `lame`: this member is the leader, but its server does not run, so the cluster accepts no writes. Think of a lame duck,
+  who holds the office and cannot act. The server has crashed, or was stopped for a switchover.
+* `cut`: this member is cut off from the DCS. It cannot tell whether the DCS is down or the network is partitioned.
+* `resting`: the cluster is paused (in maintenance mode), and this member is not the leader. Its agent leaves the server
+  alone unless an operator requests something. The leader of a paused cluster is in the situation `paused`.
+* `alien`: the data directory belongs to another cluster, as its system identifier shows. The agent must not touch it.
+
+A pause and a stopped server have two situations each, because the leader and the other members react to them in entirely
+different ways. The leader of a standby cluster runs a standby, so it has a situation of its own too.
 """
 
 from enum import StrEnum
@@ -16,13 +26,14 @@ from pgctl.model.server import Phase
 
 
 class Situation(StrEnum):
-    """`meaning` says what holds in it, when none before it does."""
+    """The situations are tried from top to bottom, and the first one whose `meaning` holds is the view's."""
 
     meaning: str
 
     def __new__(cls, name: str, meaning: str) -> Self:
         member = str.__new__(cls, name)
-        member._value_, member.meaning = name, meaning
+        member._value_ = name
+        member.meaning = meaning
         return member
 
     JOB = "job", "a job owns the server, such as a start, a promotion or a clone"
@@ -45,7 +56,7 @@ class Situation(StrEnum):
 
 @derived
 def situation(view: View) -> Situation:
-    """Total: every view is exactly one of the sixteen."""
+    """Returns the situation that the view is in."""
     cluster = view.cluster
     if view.busy:
         return Situation.JOB
@@ -53,9 +64,9 @@ def situation(view: View) -> Situation:
         return Situation.RESTORED
     if cluster is None:
         return Situation.CUT
-    leading = cluster.leader_name == view.me
+    is_leader = cluster.leader_name == view.me
     if cluster_facts.paused(view):
-        return Situation.PAUSED if leading else Situation.RESTING
+        return Situation.PAUSED if is_leader else Situation.RESTING
     if cluster_facts.foreign_data(view):
         return Situation.ALIEN if cluster_facts.alien_data(view) else Situation.UPGRADE
     if backup_facts.to_be_recovered(view):
@@ -63,9 +74,9 @@ def situation(view: View) -> Situation:
     if view.server.phase is Phase.EMPTY:
         return Situation.EMPTY
     if not view.server.running:
-        return Situation.LAME if leading else Situation.DOWN
+        return Situation.LAME if is_leader else Situation.DOWN
     if cluster.leader is None:
         return Situation.RACE if cluster.known_identifier else Situation.UNRECORDED
-    if not leading:
+    if not is_leader:
         return Situation.FOLLOW
     return Situation.LEAD if remote_primary.section(view) is None else Situation.STANDBY_LEAD
