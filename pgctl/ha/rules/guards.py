@@ -1,4 +1,4 @@
-"""What every cycle checks first, in any situation and during any job.
+"""The guards are the rules that every cycle tries first, in any situation and during any job.
 
 A guard that touches the server, or judges its data, yields to a job that owns them; the fence then stops a primary whose
 lease ends. A job that owns nothing hides nothing: if the primary dies meanwhile, the situation is `lame`, and its rules
@@ -23,23 +23,30 @@ from pgctl.model.server_config import StopMode
 
 @fact("the server accepts writes", "the server does not accept writes", server.show_phase)
 def accepts_writes(view: View) -> bool:
-    """A server that follows another major version is out of recovery, but closed to clients. Only the DCS says so."""
-    state, read = view.server, view.cluster
-    closed = read is not None and read.upgrade.closes(
-        view.me, state.system_identifier, state.upgraded_from, read.leader_name
+    """A primary accepts writes, unless an upgrade has closed it to clients. Only the DCS can show that."""
+    if view.cluster is None:
+        return server.primary(view)
+    closed_for_upgrade = view.cluster.upgrade.closes(
+        view.me, view.server.system_identifier, view.server.upgraded_from, view.cluster.leader_name
     )
-    return server.primary(view) and not closed
+    return server.primary(view) and not closed_for_upgrade
 
 
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
 def deposed(view: View) -> bool:
-    """In a pause an operator is in charge of the servers, but not of data at a recovery target."""
-    supervised = view.cluster is not None and not cluster.paused(view)
-    return cluster.detached(view) or (supervised and (server.another_leads(view) or cluster.foreign_data(view)))
+    """Data at a recovery target never belongs to the leader. Otherwise this needs a reading of the DCS, and no pause."""
+    if cluster.detached(view):
+        return True
+    if view.cluster is None or cluster.paused(view):  # in a pause, the operator is in charge of the servers
+        return False
+    return server.another_leads(view) or cluster.foreign_data(view)
 
 
 def stop_deposed(view: View) -> Plan:
-    """Without a checkpoint, as it must acknowledge nothing more. Another cluster's commits do no harm here."""
+    """Stops a deposed primary at once and without a checkpoint, because it must not acknowledge another commit.
+
+    A server with another cluster's data is shut down cleanly instead, because its commits do no harm to this cluster.
+    """
     if not cluster.alien_data(view):
         return lead.stop_now(view)
     stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
@@ -47,7 +54,7 @@ def stop_deposed(view: View) -> Plan:
 
 
 def _why_useless(view: ReadView) -> str | None:
-    """Why the data here cannot serve the cluster."""
+    """Returns why the data here cannot serve the cluster, or None if it can."""
     if cluster.foreign_data(view) and not view.cluster.upgrade.awaits_commit(view.server.system_identifier):
         return cluster.show_identifiers(view)
     if cluster.paused(view):
@@ -56,10 +63,10 @@ def _why_useless(view: ReadView) -> str | None:
         return outdated_dcs.describe(view)
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)
-    from_before = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
-    return (
-        "a backup was restored here, and others may have newer data" if from_before and backup.others_first(view) else None
-    )
+    lock_predates_restore = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
+    if lock_predates_restore and backup.others_first(view):
+        return "a backup was restored here, and others may have newer data"
+    return None
 
 
 @fact("the data here cannot serve the cluster", "the data here can serve the cluster")
@@ -68,35 +75,44 @@ def useless_data(view: ReadView) -> bool:
 
 
 def release_for_data(view: ReadView) -> Plan:
+    """Releases the leader lock, and says what is wrong with the data here."""
     return reconcile.add(lead.release(view), reason=_why_useless(view))
 
 
 @fact("the primary here is refused the leader lock again and again", "no primary here keeps being refused the leader lock")
 def lock_refused(view: ReadView) -> bool:
-    """A server that is only being adopted is left alone: no member can replace it before the DCS knows the cluster."""
-    return view.recall(LockRefusals).times >= MAX_LOCK_REFUSALS and bool(view.cluster.known_identifier)
+    """Refusals count only once the DCS knows the cluster. Until then, no other member could replace this primary."""
+    refused_too_often = view.recall(LockRefusals).times >= MAX_LOCK_REFUSALS
+    return refused_too_often and bool(view.cluster.known_identifier)
 
 
 def stop_refused(view: View) -> Plan:
+    """Shuts the primary down, and says why the leader lock was refused."""
     return reconcile.add(lead.stop_fast(view), reason=view.recall(LockRefusals).reason)
 
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
-    """In a pause only a server with the leader's role keeps it."""
+    """The lock may be an earlier agent's, or this member may have been the leader in failsafe mode meanwhile."""
     if view.busy:
         # Failsafe mode has carried the job through an outage of the DCS. A job that has lost its lease is cancelled instead.
-        promised = view.lease.failsafe and view.lease.left(view.now) > 0
-        return promised and (view.leads or server.leaderless(view))
-    return server.lease_unconfirmed(view) and (not cluster.paused(view) or cluster.has_leader_role(view))
+        promises_stand = view.lease.failsafe and view.lease.left(view.now) > 0
+        return promises_stand and (view.leads or server.leaderless(view))
+    if not server.lease_unconfirmed(view):
+        return False
+    # In a pause, a member keeps the lock only if its server has the role of a leader.
+    return not cluster.paused(view) or cluster.has_leader_role(view)
 
 
 def keep_lock(view: ReadView) -> Plan:
-    """The lock may have expired during the outage. While the members' promises stand, no other can acquire it."""
+    """Reclaims the leader lock, or acquires it again if it has expired during an outage of the DCS.
+
+    No election is needed for that, because no other member can acquire the lock while the members' promises stand.
+    """
     if view.leads:
         return lead.reclaim(view)
-    held = HoldLease(reconcile.guard(view), writable=server.primary(view))
-    return Plan((held,), view.memory._replace(fence_armed=None), wake_in=0.0)
+    acquire = HoldLease(reconcile.guard(view), writable=server.primary(view))
+    return Plan((acquire,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
 @fact("the server is a primary, and the leader lock is free", "the server is no primary that may acquire a free leader lock")
@@ -135,7 +151,8 @@ GUARDS = (
         [server.unverified_standby, ~cluster.paused, ~jobs.busy],
         lead.stop_now,
     ),
-    # Before the next attempt. After a pause the fence is not armed, so nothing else would stop this primary.
+    # This comes before the rules that ask for the lock again. After a pause the fence is not armed, so nothing else would
+    # stop this primary.
     rule(
         "race.13 lead.07",
         "the server accepts writes without a lease, and the leader lock is refused: stop it",
@@ -148,7 +165,7 @@ GUARDS = (
         [lock_to_reclaim],
         keep_lock,
     ),
-    # Without a leader the election comes first: a primary that acquires the lock need not stop.
+    # If there is no leader, race.20 applies instead, because a primary that acquires the lock need not stop.
     local_rule(
         "lead.20 cut.20",
         "the lease could not be renewed, and is about to end: shut the primary down",
@@ -156,7 +173,7 @@ GUARDS = (
         lead.stop_fast,
     ),
     *serving.GUARDS,
-    # Before race.20: a primary that was replaced meanwhile must not get the lock back.
+    # This comes before race.20, because a primary that was replaced meanwhile must not get the lock back.
     rule(
         "race.15",
         "the server is a primary, and another member was promoted meanwhile: stop it",

@@ -1,4 +1,4 @@
-"""The rules for a server that runs and does not serve. `failover.serving` says when that is so.
+"""These rules deal with a server that runs and does not serve. `failover.serving` says when that is so.
 
 Such a server may not react to a signal, and its files may be unreadable, so no job stops it: it is killed. A process that
 hangs in the kernel may stay, but it never runs again, and acknowledges nothing. So the leader lock can be released at once.
@@ -37,14 +37,16 @@ def restart_can_help(view: View) -> bool:
 
 @fact("a restart is yet to be tried", "a restart cannot help, or was tried")
 def restart_goes_first(view: View) -> bool:
-    """It loses no commit, which a failover may."""
+    """A restart is tried before a failover, because it loses no commit."""
     return restart_can_help(view) and not serving.restarted(view)
 
 
 @fact("a kill leaves no server here", "a job may start the server, or its postmaster is not known")
 def kill_is_final(view: View) -> bool:
-    stops = view.running is not None and isinstance(view.running.job, Stop)
-    return (stops or not view.busy) and (view.server.postmaster is not None or not view.server.running)
+    job_stops_server = view.running is not None and isinstance(view.running.job, Stop)
+    job_may_start_server = view.busy and not job_stops_server
+    postmaster_unknown = view.server.running and view.server.postmaster is None
+    return not job_may_start_server and not postmaster_unknown
 
 
 @fact("two such failovers within an hour have not helped", "there were fewer than two such failovers within an hour")
@@ -57,25 +59,29 @@ def _kill(view: View) -> tuple[KillServer, ...]:
 
 
 def kill_and_give_way(view: ReadView) -> Plan:
+    """Kills the primary and releases the leader lock, so that another member can take over."""
     plan = lead.release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     return replace(plan, effects=(*_kill(view), *plan.effects), memory=memory, reason=str(serving.failure(view)), alarm=True)
 
 
 def kill_to_restart(view: View) -> Plan:
-    """From here on it is a server that has crashed."""
+    """Kills the server. The next cycle finds it crashed, and the usual rules start it again."""
     memory = view.memory.put(view.recall(Serving)._replace(restarted_at=view.now))
     return Plan(_kill(view), memory, wake_in=lead.SOON, reason=str(serving.failure(view)), alarm=True)
 
 
 def lead_and_report(view: ReadView) -> Plan:
-    """Says how long the server has left, or why nothing is done."""
-    plan, left = lead.lead(view), serving.time_left(view)
-    if left > 0:
-        outlook, wake_in = f"it has {show_seconds(left)} to recover", min(left, 1.0, plan.wake_in or 1.0)
+    """Continues as the leader, and reports how long the server has left to recover, or why nothing is done."""
+    plan = lead.lead(view)
+    time_left = serving.time_left(view)
+    if time_left > 0:
+        outlook = f"it has {show_seconds(time_left)} to recover"
+        wake_in = min(time_left, 1.0, plan.wake_in or 1.0)
     else:
         no_failover = failovers_in_vain.sentence if failovers_in_vain(view) else leadership.candidate_available.why_not(view)
-        outlook, wake_in = f"{restart_can_help.why_not(view)}; {no_failover}", plan.wake_in or view.settings.probe_interval
+        outlook = f"{restart_can_help.why_not(view)}; {no_failover}"
+        wake_in = plan.wake_in or view.settings.probe_interval
     return replace(plan, wake_in=wake_in, reason=f"{serving.failure(view)}; {outlook}", alarm=True)
 
 
