@@ -1,21 +1,24 @@
-"""The gate for everything that cannot be undone: replacing data, rewinding them, removing them, and dropping a slot. Pure.
+"""This is the gate for every effect that cannot be undone: replacing, rewinding or removing data, and dropping a slot.
 
-`objection` answers from positive evidence. What is not known is an objection, however long that lasts: no timeout counts
-as consent. Only an operator who accepts the loss can override it, for a reinitialization. `decide` passes every effect of
-every rule through the gate, so a rule cannot bypass it. A decision that it holds back is reported as rule job.45.
+`decide` passes every effect of every rule through `objection`, so no rule can bypass the gate. A decision that the gate
+holds back is reported as rule job.45.
 
-Invariant. A member gives up its data only if every acknowledged commit in them is also on a member that may be promoted
-instead of it.
+The gate opens only on evidence that nothing is lost. As long as something is unknown it stays closed, and no timeout opens
+it. An operator can override it for a reinitialization, by accepting the loss.
 
-* `/sync` must not list it. A listed member is promoted on the promise that it has every commit, and only the leader can
-  withdraw that promise, which also proves that the leader was alive to do so.
-* In strict mode a leader that has no other standby never withdraws it, and commits wait for this member. Then the new data
-  must come from the leader itself, so that they hold all WAL that this member has confirmed.
-* The leader must answer. A job that copies from the leader asks it before it touches anything. With another source, the
-  leader must have answered in this cycle.
-* Data that a clone has replaced are kept until the clone has as much WAL as they had.
+Invariant: a member gives up its data only if every acknowledged commit in it is also on a member that may be promoted
+instead. These conditions ensure that:
+
+* `/sync` must not list the member. A listed member is promoted on the promise that it has every commit. Only the leader can
+  withdraw that promise, and by doing so it also proves that it is alive.
+* There is one exception. In strict mode, a leader without another standby never withdraws the promise, and commits wait for
+  this member. Then the new data must come from the leader itself, so that it has all WAL that this member has confirmed.
+* The leader must answer. A job that copies from the leader asks it before it touches anything. If the job has another
+  source, the leader must have answered in this cycle.
+* The data that a clone has replaced is kept until the clone has as much WAL as that data had.
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -33,78 +36,99 @@ from pgctl.primitives.units import Instant
 
 _BASE_BACKUP = ("basebackup",)
 REPORTED_AFTER = 3.0
-"""Seconds after which a wait for evidence is reported. A leader that is alive releases a standby sooner."""
+"""A wait for evidence is reported after this many seconds. A leader that is alive releases a standby sooner."""
 
 
 class Withheld(NamedTuple):
-    """Says since when the gate has held back a job that gives up the data here, and why it did in the last cycle."""
+    """The agent remembers since when the gate has held back a job that gives up the data here, and the latest reason."""
 
     since: Instant | None = None
     objection: str = ""
 
 
 def objection(view: View, effect: Request[Answer]) -> str | None:
-    """Returns why the effect must not be carried out now, or None if it may, or if it destroys nothing."""
+    """Returns why the effect must not be carried out now. Returns None if it is safe, or if it destroys nothing."""
     match effect:
         case StartJob(Rebuild(loss_accepted=True)):
             return None
         case StartJob(Rebuild() | Rewind() as job):
-            return _against_giving_up_data(view, job) if was_read(view) else "the DCS cannot be read"
+            return _why_keep_data(view, job) if was_read(view) else "the DCS cannot be read"
         case RemoveReplacedData():
-            return _against_removing_replaced_data(view)
+            return _why_keep_replaced_data(view)
         case SetSlots(SlotPlan(drop=names)) if names:
-            if not was_read(view):
-                return "the DCS cannot be read"
-            reasons = (droppable.objection(view, slot) for slot in view.server.slots if slot.name in names)
-            return next(filter(None, reasons), None)
+            return _why_keep_slots(view, names) if was_read(view) else "the DCS cannot be read"
+    return None
+
+
+def _why_keep_slots(view: ReadView, names: Collection[str]) -> str | None:
+    """Returns why one of these slots must not be dropped, or None if all of them may."""
+    for slot in view.server.slots:
+        if slot.name in names and (reason := droppable.objection(view, slot)):
+            return reason
     return None
 
 
 # --- the data of this member ------------------------------------------------------------------------------------------
 
 
-def _against_giving_up_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
+def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
+    """Returns why the job must not replace or rewind the data here, or None if it may."""
     leader = view.cluster.leader_name
     if leader is None:
         return "there is no leader, so no other member is known to have its commits"
     if view.leads:
-        return None if job.source is None or job.source.remote else "it is the leader"  # without a source the job fails
-    from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
-    if _listed(view):
-        has_all_confirmed_wal = from_leader and (isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP)
-        if not (sync_release.irreplaceable(view.cluster, view.me) and has_all_confirmed_wal):
+        # The leader of a standby cluster may copy from the remote primary. A job without a source fails, and does no harm.
+        return None if job.source is None or job.source.remote else "it is the leader"
+
+    copies_from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
+    if _listed_in_sync(view):
+        # Another replica method may restore an old backup, which lacks WAL that this member has confirmed.
+        copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
+        keeps_confirmed_wal = copies_from_leader and copies_live_data
+        is_never_released = sync_release.irreplaceable(view.cluster, view.me)
+        if not (is_never_released and keeps_confirmed_wal):
             return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
-    if not from_leader and view.upstream_history is None:
+    leader_has_answered = view.upstream_history is not None
+    if not copies_from_leader and not leader_has_answered:
         return f"{leader} does not answer, so no other member is known to have its commits"
     return None
 
 
-def _listed(view: ReadView) -> bool:
+def _listed_in_sync(view: ReadView) -> bool:
+    """Returns whether replication is synchronous, and `/sync` names this member."""
     return view.settings.synchronous and view.cluster.sync.lists(view.me)
 
 
 def with_safe_source(view: ReadView, job: Rebuild) -> Rebuild:
     """Returns the job with a base backup of the leader as its source, if `/sync` will list this member throughout."""
     leader = view.cluster.leader_member
-    if leader is None or not (_listed(view) and sync_release.irreplaceable(view.cluster, view.me)):
+    stays_listed = _listed_in_sync(view) and sync_release.irreplaceable(view.cluster, view.me)
+    if leader is None or not stays_listed:
         return job
     source = upstreams.upstream_of(view, leader, slot=False)
     return replace(job, source=source, conf=replace(job.conf, create_replica_methods=_BASE_BACKUP))
 
 
 def wal_to_replace(view: View) -> WalEnd | None:
-    """Returns how far a clone must get to hold all that the data here have, or None if they are of another history."""
-    return own_data.wal_end(view) if divergence.diverged(view) is not True and not view.server.restored_to else None
+    """Returns the WAL position that a clone must reach before it has all that the data here has.
+
+    Returns None if the data has diverged or is at a recovery target, because no clone continues that history.
+    """
+    if divergence.diverged(view) is True or view.server.restored_to:
+        return None
+    return own_data.wal_end(view)
 
 
 def observe(view: View) -> Withheld:
-    """The wait is over when a job begins, or when the standby follows its leader and no reinitialization is requested."""
-    unwanted = not isinstance(view.member_request, ReinitRequest) and (view.follows or view.leads)
-    return Withheld() if view.job is not None or unwanted else view.recall(Withheld)
+    """Returns the memory of the gate's wait for this cycle. The wait ends when a job begins, or when none is needed."""
+    reinit_requested = isinstance(view.member_request, ReinitRequest)
+    data_is_in_use = view.follows or view.leads
+    needs_no_job = data_is_in_use and not reinit_requested
+    return Withheld() if view.job is not None or needs_no_job else view.recall(Withheld)
 
 
 def problem(view: View) -> str | None:
-    """Says what the gate waits for, once that takes longer than usual."""
+    """Returns a message that says what the gate waits for, once the wait is longer than usual."""
     withheld = view.recall(Withheld)
     if withheld.since is None or view.since(withheld.since) < REPORTED_AFTER:
         return None
@@ -116,7 +140,8 @@ def problem(view: View) -> str | None:
 # --- data that a clone has replaced -----------------------------------------------------------------------------------
 
 
-def _against_removing_replaced_data(view: View) -> str | None:
+def _why_keep_replaced_data(view: View) -> str | None:
+    """Returns why the data that a clone has replaced must not be removed yet, or None if it may."""
     server = view.server
     replaced = server.replaced_data
     if replaced is None or not server.queried or server.restored_to:
@@ -124,13 +149,16 @@ def _against_removing_replaced_data(view: View) -> str | None:
     if replaced.wal_end is None:
         return None
     same_history = server.history is not None and timelines.can_follow(server.history, *replaced.wal_end)
-    return None if same_history and not lacks_replaced_wal(view) else "the clone has not caught up with them"
+    has_caught_up = same_history and not lacks_replaced_wal(view)
+    return None if has_caught_up else "the clone has not caught up with them"
 
 
 def lacks_replaced_wal(view: View) -> bool:
     """Returns whether the clone here has less WAL than the data that it has replaced."""
     replaced = view.server.replaced_data
-    return replaced is not None and replaced.wal_end is not None and (view.server.lsn or 0) < replaced.wal_end.lsn
+    if replaced is None or replaced.wal_end is None:
+        return False
+    return (view.server.lsn or 0) < replaced.wal_end.lsn
 
 
 def abandoned_data(view: View) -> ReplacedData | None:
@@ -138,5 +166,6 @@ def abandoned_data(view: View) -> ReplacedData | None:
     replaced = view.server.replaced_data
     if replaced is None or replaced.wal_end is None or view.server.history is None:
         return None
-    fork = timelines.fork_point(view.server.history, replaced.wal_end.timeline)
-    return replaced if fork is not None and fork < replaced.wal_end.lsn else None
+    fork_lsn = timelines.fork_point(view.server.history, replaced.wal_end.timeline)
+    has_wal_past_fork = fork_lsn is not None and fork_lsn < replaced.wal_end.lsn
+    return replaced if has_wal_past_fork else None
