@@ -1,4 +1,4 @@
-"""Which members may become the primary, and which of them goes first. Pure, over the DCS and what members publish.
+"""Decides which members may become the primary, and which goes first. Pure, over the DCS and what members publish.
 
 A switchover and its dry run ask `blocker` and `rank`. What they amount to in an automatic failover is in `failover_outcome`.
 """
@@ -17,16 +17,16 @@ from pgctl.model.settings import SyncMode
 from pgctl.primitives.units import show_bytes
 
 CATCH_UP_WITHIN = 8.0
-"""Seconds that a leader waits for a candidate that is catching up, before it refuses a request."""
+"""A leader waits so many seconds for a candidate that is catching up, before it refuses a request."""
 
 
 class Election(NamedTuple):
-    """The choice of the next leader: on `request`, or without one in an automatic failover."""
+    """This is the choice of the next leader. It follows a `request`, or without one it is an automatic failover."""
 
     cluster: Cluster
     request: FailoverRequest | None = None
     leader: PeerStatus | None = None
-    """The status of the member that holds the leader lock."""
+    """This is the status of the member that holds the leader lock."""
     planned: bool = False
     """The former leader has just stopped for a switchover, which must lose nothing."""
     failsafe_void: bool = False
@@ -34,19 +34,19 @@ class Election(NamedTuple):
     promises_over: bool = False
     """The election is held after the promises of failsafe mode have ended."""
     made_synchronous: bool = False
-    """It is held after the leader has made the candidate a synchronous standby."""
+    """The election is held after the leader has made the candidate a synchronous standby."""
     former_leader: str | None = None
-    """The leader before this election, unless that is the member that holds it."""
+    """This member was the leader before. It is None if that is the member that holds the election."""
     seen_leader: str | None = None
-    """The last leader that whoever holds the election has seen at work."""
+    """This is the last leader that the holder of the election has seen at work."""
     kept_voters: tuple[str, ...] = ()
-    """The members whose votes take the place of `/sync` in an emptied DCS."""
+    """The votes of these members take the place of `/sync` in an emptied DCS."""
     sources: tuple[PeerStatus, ...] = ()
-    """The standbys that may not be promoted, and from which a candidate can fetch WAL: `failover_outcome` finds them."""
+    """These standbys may not be promoted, but a candidate can fetch their WAL. `failover_outcome` finds them."""
 
 
 class Reason(Enum):
-    """Why a member cannot become the primary."""
+    """These are the reasons why a member cannot become the primary."""
 
     UNREACHABLE = auto()
     WRONG_DATA = auto()
@@ -76,82 +76,87 @@ _ONLY_ITS_PROMOTION = {Reason.NOFAILOVER, Reason.WATCHDOG, Reason.REPLAY_HANGS, 
 
 
 class Assume(Enum):
-    """What a question about a member takes for granted, as the reasons that do not count then."""
+    """A caller takes this for granted when it asks about a member. Each value holds the reasons that do not count then."""
 
     NOTHING = frozenset[Reason]()
     ANSWERS = frozenset({Reason.UNREACHABLE})
     CATCHES_UP = frozenset(_CATCHING_UP)
     """The primary keeps running for a moment, as after a restart or a burst of writes."""
     RETURNS = frozenset({*_CATCHING_UP, Reason.UNREACHABLE})
-    """The same for a member that is away, or was not asked."""
+    """The member catches up, although it is unreachable now or was not asked."""
     ENOUGH_WAL = frozenset(_LESS_WAL)
     """The caller compares the WAL itself."""
     FETCHES = frozenset({*_LESS_WAL, Reason.TIMELINE, Reason.NOT_IN_FAILSAFE})
-    """It gets the WAL of another standby."""
+    """The member gets the WAL of another standby."""
     ANY_DATA = frozenset({Reason.UNREACHABLE, Reason.IS_PRIMARY, Reason.TIMELINE})
-    """Its data is accepted as it is, running or not."""
+    """The member's data is accepted as it is, whether its server runs or not."""
     RECOVERS = frozenset(_TEMPORARY)
-    """What may end while there is no leader has ended."""
+    """Every blocker has ended that can end while there is no leader."""
     STAYS_STANDBY = frozenset(_TEMPORARY | _ONLY_ITS_PROMOTION)
-    """Only its WAL is wanted."""
+    """Only the member's WAL is wanted, and not its promotion."""
 
 
 class Blocker(NamedTuple):
-    """`text` follows the member's name in a sentence."""
+    """This keeps a member from becoming the primary. `text` follows the member's name in a sentence."""
 
     reason: Reason
     text: str
 
     @property
     def lacks_wal(self) -> bool:
-        """Whether the member is kept out because it may lack commits."""
+        """The member is kept out because it may lack commits."""
         return self.reason in {*_LESS_WAL, Reason.TIMELINE}
 
 
 def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
-    """The first reason why that member cannot become the primary; None if it is eligible."""
+    """Returns the first reason why that member cannot become the primary, or None if it is eligible."""
     data = data_assessment.judge(election.cluster, member, election.leader)
-    found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
-    return next((each for each in found if each.reason not in assume.value), None)
+    blockers = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
+    return next((each for each in blockers if each.reason not in assume.value), None)
 
 
 def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
-    """Whether that member is eligible, or may become so without a leader. Waiting for any other would never end."""
+    """Returns whether that member is eligible, or may become so without a leader. A wait for any other would never end."""
     return blocker(election, member, Assume.RECOVERS) is None
 
 
 def only_a_source(election: Election, member: PeerStatus) -> bool:
-    """Whether that member may not be promoted, though its WAL is sound."""
+    """Returns whether that member may not be promoted, although its WAL is sound."""
     return blocker(election, member, Assume.STAYS_STANDBY) is None and not worth_waiting_for(election, member)
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
-    """The member with the highest rank goes first: by WAL, then without a hazard, then by its logical slots, then by how
-    soon it accepts writes, then by failover_priority.
+    """Returns the member's rank. The member with the highest one goes first.
+
+    Its WAL counts first, then that it has no hazard, then its logical slots, then how soon it would accept writes, and last
+    its failover_priority.
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
     wal = (timeline, _stands_in(cluster, member), data_assessment.received(member, election.leader))
-    replay_steps = replay.steps(member.lsn, member.replayed)
+    readiness = (not member.hazard, -len(member.unready_slots), -replay.steps(member.lsn, member.replayed))
     # The former leader lets the others go first after a switchover, so they must not wait for its priority.
     priority = 0 if member.name == election.former_leader else member.tags.failover_priority
     # A leader that stops on request sends the rest of its WAL to every candidate.
-    gets_all = election.request is not None and _is_led(election, member)
-    readiness = (not member.hazard, -len(member.unready_slots), -replay_steps)
-    return (*readiness, *wal, priority) if gets_all else (*wal, *readiness, priority)
+    gets_all_wal = election.request is not None and _is_led(election, member)
+    return (*readiness, *wal, priority) if gets_all_wal else (*wal, *readiness, priority)
 
 
 def _stands_in(cluster: Cluster, member: PeerStatus) -> bool:
-    """Whether it goes before a synchronous standby with a hazard and more WAL: `/sync` says that both have every commit."""
+    """Returns whether the member goes before a synchronous standby that has a hazard, even if that one has more WAL.
+
+    It may do so if `/sync` says that both have every commit.
+    """
     sync = cluster.sync
-    if not cluster.synchronous or sync.quorum or cluster.local_commits or member.hazard or not sync.is_standby(member.name):
+    has_every_commit = cluster.synchronous and not sync.quorum and not cluster.local_commits and sync.is_standby(member.name)
+    if member.hazard or not has_every_commit:
         return False
-    return any(each.hazard and sync.is_standby(each.name) for each in cluster.members)
+    return any(other.hazard and sync.is_standby(other.name) for other in cluster.members)
 
 
 def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
-    """The members that the election is about, best first: the candidate of the request, or all but the leader."""
+    """Returns the members that the election is about, best first: the request's candidate, or else all but the leader."""
     named = election.request.candidate if election.request else None
     others = (member for member in members if member.name != election.cluster.leader_name)
     by_name = sorted((member for member in others if not named or member.name == named), key=lambda member: member.name)
@@ -159,24 +164,25 @@ def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatu
 
 
 def eligible(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
-    """The names of those that could take over now, best first."""
+    """Returns the names of the members that could take over now, best first."""
     if Reason.NOT_SYNCHRONOUS not in assume.value and _missing_quorum(election, members):
         return ()
     return tuple(member.name for member in ranked(election, members) if blocker(election, member, assume) is None)
 
 
 def explain(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
-    """A sentence for each member that could not take over, or one for all of them."""
+    """Returns a sentence for each member that could not take over, or one sentence for all of them."""
     if missing := _missing_quorum(election, members):
         return (missing.text,)
-    found = ((member.name, blocker(election, member, assume)) for member in ranked(election, members))
-    return tuple(f"{name} {each.text}" for name, each in found if each is not None)
+    blockers = ((member.name, blocker(election, member, assume)) for member in ranked(election, members))
+    return tuple(f"{name} {each.text}" for name, each in blockers if each is not None)
 
 
 def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
-    """With quorum commit, whether too few standbys answer to prove that one of them has every commit."""
+    """Returns a blocker if, with quorum commit, too few standbys answer to prove that one of them has every commit."""
     sync = election.cluster.sync
-    if not election.cluster.synchronous or not sync.quorum or election.made_synchronous or _accepts_losses(election):
+    needs_votes = election.cluster.synchronous and sync.quorum > 0
+    if not needs_votes or election.made_synchronous or _accepts_losses(election):
         return None
     voters = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
     text = f"only {voters} of the {sync.quorum + 1} quorum standbys that are needed can be reached"
@@ -184,22 +190,25 @@ def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Bloc
 
 
 def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
-    """The election as the leader would hold it, for a caller that has asked the members."""
+    """Returns the election as the leader would hold it, for a caller that has asked the members."""
     leader = statuses.get(cluster.leader_name or "")
-    if leader is not None and not leader.state and request is not None and not request.switchover:
-        cluster, leader = cluster._replace(leader=None), None  # its agent is gone, so the request outlasts its lease
+    leader_agent_is_gone = leader is not None and not leader.state
+    if leader_agent_is_gone and request is not None and not request.switchover:
+        # The request outlasts the leader's lease, so the election will be held without a leader.
+        cluster = cluster._replace(leader=None)
+        leader = None
     # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
     return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
 
 
 def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
-    """The answers of all members except the leader. One that gave none is unreachable."""
+    """Returns the answers of all members except the leader. A member that gave none counts as unreachable."""
     others = (member.name for member in cluster.members if member.name != cluster.leader_name)
     return tuple(statuses.get(name) or PeerStatus(name, False) for name in others)
 
 
 def stored_status(member: Member) -> PeerStatus:
-    """A member's status as far as its key in the DCS shows it, for callers that do not ask the member."""
+    """Returns a member's status as far as its key in the DCS shows it, for callers that do not ask the member."""
     return PeerStatus(
         member.name,
         reachable=member.state in (State.RUNNING, State.RESTORED),
@@ -219,8 +228,9 @@ def stored_status(member: Member) -> PeerStatus:
 
 
 def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
-    """What keeps a member out however much WAL it has."""
-    cluster, recovery_target = election.cluster, election.request.restored_to if election.request else ""
+    """Yields what keeps a member out, however much WAL it has."""
+    cluster = election.cluster
+    recovery_target = election.request.restored_to if election.request else ""
     if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
         yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
     elif not member.reachable:
@@ -252,36 +262,51 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
 
 
 def _of_replication(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
-    """What could lose commits, or keep the new primary from accepting them."""
-    cluster, settings, led = election.cluster, election.cluster.settings, _is_led(election, member)
+    """Yields what could lose commits, or keep the new primary from accepting them."""
     if election.request is not None and election.request.restored_to:
         return
     if not _accepts_losses(election):
-        # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
-        unlisted = cluster.synchronous and not cluster.sync.lists(member.name) and not _has_wal_of_source(election, member)
-        if unlisted and not election.made_synchronous and (led or settings.synchronous_mode is SyncMode.ON):
-            yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
-        stored = cluster.member(member.name)
-        if settings.synchronous and settings.synchronous_mode_strict and stored is not None and stored.unanswered:
-            yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
-        if data.state is DataState.STALE:
-            yield Blocker(Reason.STALE, data.evidence)
-    allowed = _allowed_lag(election, member)
-    if allowed is not None and data.lag > allowed:
-        limit = "more than maximum_lag_on_failover" if allowed else "and no WAL may be lost"
+        yield from _of_commits(election, member, data)
+    allowed_lag = _allowed_lag(election, member)
+    if allowed_lag is not None and data.lag > allowed_lag:
+        limit = "more than maximum_lag_on_failover" if allowed_lag else "and no WAL may be lost"
         yield Blocker(Reason.LAG, f"is {show_bytes(data.lag)} behind, {limit}")
-    # A manual failover may give up a whole timeline, if its only host is lost.
-    if data.on_old_timeline and (led or not _accepts_losses(election) or settings.check_timeline):
-        yield Blocker(Reason.TIMELINE, data.evidence)
-    unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
-    if unknown and settings.check_timeline and election.request is None:
-        yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
+    yield from _of_timeline(election, member, data)
     if (primary := _switching_primary(election)) is not None:
-        yield from _of_streaming(cluster, primary, member)
+        yield from _of_streaming(election.cluster, primary, member)
+
+
+def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields the blockers that only a manual failover overrides."""
+    cluster = election.cluster
+    settings = cluster.settings
+    counts_as_listed = election.made_synchronous or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
+    # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
+    must_be_listed = _is_led(election, member) or settings.synchronous_mode is SyncMode.ON
+    if cluster.synchronous and must_be_listed and not counts_as_listed:
+        yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
+    stored = cluster.member(member.name)
+    is_strict = settings.synchronous and settings.synchronous_mode_strict
+    if is_strict and stored is not None and stored.unanswered:
+        yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
+    if data.state is DataState.STALE:
+        yield Blocker(Reason.STALE, data.evidence)
+
+
+def _of_timeline(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields a blocker if the member is on an old timeline, or on an unknown one."""
+    settings = election.cluster.settings
+    # A manual failover may give up a whole timeline, if its only host is lost.
+    may_give_up_timeline = _accepts_losses(election) and not _is_led(election, member) and not settings.check_timeline
+    if data.on_old_timeline and not may_give_up_timeline:
+        yield Blocker(Reason.TIMELINE, data.evidence)
+    timeline_is_unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
+    if timeline_is_unknown and settings.check_timeline and election.request is None:
+        yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
 
 
 def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
-    """Only a leader that could stay refuses for a hazard or a logical consumer. Without one, writes matter more."""
+    """Yields what a promotion would harm. Only a leader that could stay refuses for that: otherwise writes matter more."""
     request = election.request
     if request is None or not request.switchover or not _is_led(election, member):
         return
@@ -295,20 +320,22 @@ def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
-    """Bytes by which the member may be behind the leader's last known position; None: any number."""
-    cluster, request, sync = election.cluster, election.request, election.cluster.sync
-    if request is not None and _is_led(election, member):
+    """Returns the bytes by which the member may be behind the leader's last known position, or None for any number."""
+    cluster = election.cluster
+    sync = cluster.sync
+    is_requested = election.request is not None
+    if is_requested and _is_led(election, member):
         return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
-    if request is not None or election.planned:
+    if is_requested or election.planned:
         return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
     # What a member with every synchronous commit lacks was never acknowledged, unless some commits do not wait.
-    confirmed = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
-    complete = cluster.synchronous and (sync.leads(member.name) or (confirmed and not cluster.local_commits))
-    return None if complete else cluster.settings.maximum_lag_on_failover
+    has_synchronous_commits = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
+    has_every_commit = sync.leads(member.name) or (has_synchronous_commits and not cluster.local_commits)
+    return None if cluster.synchronous and has_every_commit else cluster.settings.maximum_lag_on_failover
 
 
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
-    """Whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
+    """Returns whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
 
     `/sync` says of each standby that it has them if no votes are needed (`ha.sync.planner`). The source's position must be
     the end of its WAL, and be read after the leader was gone. Positions on different timelines say nothing.
@@ -316,34 +343,39 @@ def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     cluster = election.cluster
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
-    proven = (each for each in election.sources if each.final and cluster.sync.is_standby(each.name))
-    complete = (each for each in proven if not data_assessment.lost_wal(cluster, each))
-    return any(each.timeline == member.timeline and each.lsn and each.lsn <= member.position for each in complete)
+    synchronous = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
+    complete = (source for source in synchronous if not data_assessment.lost_wal(cluster, source))
+    return any(source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in complete)
 
 
 def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
-    """A primary sends its last WAL only to the standbys that are connected while it stops."""
+    """Yields a blocker if the member does not stream. A primary that stops sends its last WAL only to connected standbys."""
     stored = cluster.member(member.name)
     if member.state in (State.STOPPING, State.RESTARTING):
         yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
     if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
         return
-    connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
-    # If the primary cannot be asked, the standby's word does until the final positions are compared.
-    if not connected and not (leader.senders is None and health.is_streaming(stored)):
+    if leader.senders is None:
+        # The primary cannot be asked, so the standby's word does until the final positions are compared.
+        is_connected = health.is_streaming(stored)
+    else:
+        is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
+    if not is_connected:
         yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
 
 
 def _switching_primary(election: Election) -> PeerStatus | None:
-    """The primary that is asked for a switchover. It still runs, so it can wait for a standby."""
-    request, leader = election.request, election.leader
-    return leader if request is not None and request.switchover and leader is not None and leader.primary else None
+    """Returns the primary that is asked for a switchover, if any. It still runs, so it can wait for a standby."""
+    leader = election.leader
+    is_switchover = election.request is not None and election.request.switchover
+    return leader if is_switchover and leader is not None and leader.primary else None
 
 
 def _is_led(election: Election, member: PeerStatus) -> bool:
-    """Whether another member holds the leader lock, and would release it for this one."""
+    """Returns whether another member holds the leader lock, and would release it for this one."""
     return election.cluster.leader_name not in (None, member.name)
 
 
 def _accepts_losses(election: Election) -> bool:
+    """Returns whether an operator has requested a failover, which may lose commits."""
     return election.request is not None and not election.request.switchover

@@ -1,4 +1,4 @@
-"""What happens if the leader fails now: who is promoted, after fetching from whom or waiting for what, and what can be lost.
+"""Predicts what happens if the leader fails now: who is promoted, what it fetches or waits for first, and what can be lost.
 Pure, over the DCS and what members publish.
 
 `outcome` is the `standing` of every member. A candidate acts on its own standing, and a leader that fails and every view
@@ -21,7 +21,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model import data_assessment, election, health
+from pgctl.model import data_assessment, health
+from pgctl.model import election as elections
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Blocker, Election, Reason
@@ -32,187 +33,220 @@ from pgctl.model.server import UNKNOWN_END, WalEnd
 
 
 class Standing(NamedTuple):
-    """One member's place in an election without a leader."""
+    """This is one member's place in an election without a leader."""
 
     member: PeerStatus
     blocker: Blocker | None
-    """Why it is not eligible with the WAL that it has."""
+    """This says why the member is not eligible with the WAL that it has."""
     votes: int
-    """Other members in `/sync` that have no more WAL; one less if it is not listed itself."""
+    """Each other member in `/sync` that has no more WAL gives a vote. A member that is not listed itself loses one."""
     missing_voters: tuple[str, ...]
-    """The members whose votes it lacks in an emptied DCS."""
+    """In an emptied DCS, the member lacks the votes of these."""
     elected: bool
-    """It has the votes that it needs."""
+    """The member has the votes that it needs."""
     rivals: tuple[str, ...]
-    """Members that answer, and go before it."""
+    """These members answer, and go before this one."""
     source: PeerStatus | None
-    """A member that may not be promoted, and has WAL that this one should fetch first."""
+    """That member may not be promoted, and has WAL that this one should fetch first."""
     awaited: tuple[PeerStatus, ...]
-    """Members that are not up yet, and may have more WAL."""
+    """These members are not up yet, and may have more WAL."""
 
 
 class Outcome(NamedTuple):
-    """The result of an automatic failover. Without `candidates` there is none."""
+    """This is the result of an automatic failover. Without `candidates` no member is promoted."""
 
     blockers: Mapping[str, Blocker | None]
-    """For each member except the leader, why it could not take over."""
+    """This says for each member except the leader why it could not take over."""
     candidates: tuple[str, ...] = ()
-    """Those that could, the winner first."""
+    """These members could take over. The winner comes first."""
     source: str = ""
-    """The member from which the winner first fetches the WAL that it lacks."""
+    """The winner first fetches the WAL that it lacks from this member."""
     awaited: tuple[str, ...] = ()
-    """The members for which the winner first waits."""
+    """The winner first waits for these members."""
     behind: int = 0
-    """Bytes of the leader's WAL that the winner would lack, as far as is known."""
+    """The winner would lack so many bytes of the leader's WAL, as far as is known."""
     lossless: bool = False
-    """No acknowledged commit is in them."""
+    """The winner has every acknowledged commit."""
 
 
 def if_leader_fails(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Outcome:
-    """The outcome for a caller that has asked the members. Promises to the leader end with its lease."""
-    held = election.of_answers(cluster, statuses)._replace(promises_over=cluster.leader is not None)
-    return outcome(held, election.candidates(cluster, statuses))
+    """Returns the outcome for a caller that has asked the members. Promises to the leader end with its lease."""
+    election = elections.of_answers(cluster, statuses)._replace(promises_over=cluster.leader is not None)
+    return outcome(election, elections.candidates(cluster, statuses))
 
 
-def outcome(held: Election, members: Collection[PeerStatus]) -> Outcome:
-    """The result of the automatic election among `members`, once they have all noticed that the leader is gone."""
-    cluster, leader = held.cluster, held.leader
-    written = max(cluster.status.optime, (leader and leader.lsn) or 0)
-    settled = [_settled(held, member) for member in members if member.name != cluster.leader_name]
+def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
+    """Returns the result of the automatic election among `members`, once they have all noticed that the leader is gone."""
+    cluster = election.cluster
+    leader = election.leader
+    leader_position = max(cluster.status.optime, (leader and leader.lsn) or 0)
+    standbys = [_settled(election, member) for member in members if member.name != cluster.leader_name]
     # The members will know only the position that the leader last wrote into the DCS.
-    held = held._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=None))
-    first = [standing(held, member, settled) for member in election.ranked(held, settled)]
-    last = [standing(held, _fetched(each.member, each.source), settled) if each.source else each for each in first]
-    blockers = {each.member.name: each.blocker for each in last}
-    winner = next((each for each in last if each.blocker is None and each.elected), None)
+    leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=None))
+    at_first = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
+    after_fetching = [_after_fetching(leaderless, place, standbys) for place in at_first]
+    winner = next((place for place in after_fetching if place.blocker is None and place.elected), None)
     if winner is None:
-        return Outcome({each.member.name: each.blocker or _lacking_votes(held, each) for each in last})
-    name, sources = winner.member.name, _sources(held, [each for each in settled if each is not winner.member])
-    fetches = first[last.index(winner)].source is not None or (cluster.synchronous and not cluster.sync.lists(name))
+        return Outcome({place.member.name: place.blocker or _lacking_votes(leaderless, place) for place in after_fetching})
+
+    name = winner.member.name
+    blockers = {place.member.name: place.blocker for place in after_fetching}
+    sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
+    lacked_wal = at_first[after_fetching.index(winner)].source is not None
+    is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
     return Outcome(
         blockers,
         candidates=(name, *(other for other, blocker in blockers.items() if blocker is None and other != name)),
-        source=max(sources, key=_end).name if fetches and sources else "",
-        awaited=tuple(each.name for each in winner.awaited),
-        behind=lsns.lag(written, winner.member.position),
+        source=max(sources, key=_wal_end).name if sources and (lacked_wal or is_unlisted) else "",
+        awaited=tuple(member.name for member in winner.awaited),
+        behind=lsns.lag(leader_position, winner.member.position),
         lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,
     )
 
 
-def standing(held: Election, member: PeerStatus, members: Collection[PeerStatus]) -> Standing:
-    """The place of `member` among `members` as they answer now."""
-    cluster, sync = held.cluster, held.cluster.sync
-    others = [_as_witness(held, each, members) for each in members if each.name != member.name]
-    held = held._replace(sources=_sources(held, others))
-    voters = {each.name.lower() for each in others if _gives_vote(cluster, each, member)}
-    votes = sum(map(sync.lists, voters)) - (not sync.lists(member.name))
+def standing(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> Standing:
+    """Returns the place of `member` among `members`, as they answer now."""
+    cluster = election.cluster
+    sync = cluster.sync
+    others = [_as_voter(election, other, members) for other in members if other.name != member.name]
+    election = election._replace(sources=_sources(election, others))
+
+    voters = {other.name.lower() for other in others if _gives_vote(cluster, other, member)}
+    listed_voters = sum(sync.lists(voter) for voter in voters)
+    votes = listed_voters if sync.lists(member.name) else listed_voters - 1
     # A member without data has no commit to lose.
-    agreed = voters | {each.name.lower() for each in others if each.role == Role.UNINITIALIZED}
-    missing = tuple(name for name in held.kept_voters if name.lower() not in agreed)
-    hopeful = [each for each in others if election.worth_waiting_for(held, each)]
-    running = (each for each in hopeful if each.reachable and (not cluster.synchronous or sync.lists(each.name)))
+    without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
+    missing_voters = tuple(name for name in election.kept_voters if name.lower() not in voters | without_data)
+    has_quorum = votes >= sync.quorum or sync.leads(member.name)
+
+    contenders = [other for other in others if elections.worth_waiting_for(election, other)]
+    answering = (other for other in contenders if _answers_and_counts(cluster, other))
+    rivals = (other for other in answering if elections.rank(election, other) > elections.rank(election, member))
+    awaited = (other for other in contenders if _may_be_ahead(election, other, member))
     return Standing(
         member,
-        election.blocker(held, member),
+        elections.blocker(election, member),
         votes,
-        missing,
-        elected=(votes >= sync.quorum or sync.leads(member.name)) if cluster.synchronous else not missing,
-        rivals=tuple(each.name for each in running if election.rank(held, each) > election.rank(held, member)),
-        source=_source_for(held, member, others),
-        awaited=() if cluster.synchronous else tuple(each for each in hopeful if _may_be_ahead(held, each, member)),
+        missing_voters,
+        elected=has_quorum if cluster.synchronous else not missing_voters,
+        rivals=tuple(rival.name for rival in rivals),
+        source=_source_for(election, member, others),
+        awaited=() if cluster.synchronous else tuple(awaited),
     )
 
 
-def _lacking_votes(held: Election, place: Standing) -> Blocker:
-    """The blocker of a member that is not elected."""
-    text = f"has {max(0, place.votes)} of the {held.cluster.sync.quorum} votes that confirm that it has every commit"
+def _answers_and_counts(cluster: Cluster, member: PeerStatus) -> bool:
+    """Returns whether the member answers, and with synchronous replication also whether `/sync` names it."""
+    return member.reachable and (not cluster.synchronous or cluster.sync.lists(member.name))
+
+
+def _lacking_votes(election: Election, place: Standing) -> Blocker:
+    """Returns the blocker of a member that is eligible, but not elected."""
+    text = f"has {max(0, place.votes)} of the {election.cluster.sync.quorum} votes that confirm that it has every commit"
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
 def primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
-    """Whether the leader that `/sync` names says that its server is no primary, and is not about to be one."""
-    down = (State.STOPPED, State.CRASHED, State.START_FAILED)
-    former = (each for each in members if cluster.sync.leads(each.name) and not each.primary)
-    return any(each.reachable or each.state in down for each in former)
+    """Returns whether the leader that `/sync` names says that its server is no primary, and is not about to be one."""
+    down_states = (State.STOPPED, State.CRASHED, State.START_FAILED)
+    former_leaders = (member for member in members if cluster.sync.leads(member.name) and not member.primary)
+    return any(member.reachable or member.state in down_states for member in former_leaders)
 
 
-def _settled(held: Election, member: PeerStatus) -> PeerStatus:
-    """The status that a member will have in the election. Under a leader it has what that knows it to have flushed."""
+def _settled(election: Election, member: PeerStatus) -> PeerStatus:
+    """Returns the status that a member will have in the election.
+
+    A standby that streams from a leader has at least the WAL that the leader knows it to have flushed.
+    """
     if not member.reachable:
         return member
-    cluster = held.cluster
-    confirmed = cluster.status.slots.get(slot_name(member.name), 0) if cluster.leader and not member.primary else 0
-    streams = (stored := cluster.member(member.name)) is not None and health.is_streaming(stored)
-    lsn = max(data_assessment.received(member, held.leader), confirmed if streams else 0)
+    cluster = election.cluster
+    follows_leader = cluster.leader is not None and not member.primary and health.is_streaming(cluster.member(member.name))
+    confirmed = cluster.status.slots.get(slot_name(member.name), 0) if follows_leader else 0
+    lsn = max(data_assessment.received(member, election.leader), confirmed)
     return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True)
 
 
 # --- votes ------------------------------------------------------------------------------------------------------------
 
 
-def _as_witness(held: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
-    """The status, as a mere lower bound while its owner could still confirm a commit of the former primary."""
-    attached = member.detached is False and held.cluster.synchronous and not primary_retired(held.cluster, members)
-    return replace(member, up_to_date=False, final=False) if attached else member
+def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
+    """Returns the member's status. Its position is only a lower bound while it may confirm the former primary's commits."""
+    cluster = election.cluster
+    may_still_confirm = member.detached is False and cluster.synchronous and not primary_retired(cluster, members)
+    return replace(member, up_to_date=False, final=False) if may_still_confirm else member
 
 
 def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool:
-    """A member that has lost what it confirmed proves nothing by having little WAL. A later timeline is ahead of any
-    position on an earlier one; an unknown timeline counts as equal.
+    """Returns whether the voter proves that it has no commit that the member lacks.
+
+    A voter that has lost what it confirmed proves nothing by having little WAL. A later timeline is ahead of any position on
+    an earlier one, and an unknown timeline counts as equal.
     """
-    heard = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
-    sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal(cluster, voter)
-    known = voter.timeline is not None and member.timeline is not None
-    return heard and sound and (_end(voter) <= _end(member) if known else voter.position <= member.position)
+    has_answered = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
+    is_sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal(cluster, voter)
+    if not has_answered or not is_sound:
+        return False
+    if voter.timeline is None or member.timeline is None:
+        return voter.position <= member.position
+    return _wal_end(voter) <= _wal_end(member)
 
 
 # --- WAL that only other members have ---------------------------------------------------------------------------------
 
 
-def _sources(held: Election, others: Collection[PeerStatus]) -> tuple[PeerStatus, ...]:
-    """The standbys whose WAL is the cluster's, but that may not be promoted.
+def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerStatus, ...]:
+    """Returns the standbys that may not be promoted, although their WAL is the cluster's.
 
     In synchronous mode only those that `/sync` names count, and only while none that it names could take over by itself.
     """
-    cluster, settings = held.cluster, held.cluster.settings
-    if not settings.failover_catchup_timeout or settings.standby_cluster is not None:
+    cluster = election.cluster
+    if not cluster.settings.failover_catchup_timeout or cluster.settings.standby_cluster is not None:
         return ()
-    standbys = [each for each in others if each.reachable and (not cluster.synchronous or cluster.sync.lists(each.name))]
-    unbound = held._replace(promises_over=True)
-    if cluster.synchronous and not cluster.sync.quorum and any(not election.blocker(unbound, each) for each in standbys):
+    standbys = [other for other in others if _answers_and_counts(cluster, other)]
+    after_promises = election._replace(promises_over=True)
+    each_has_every_commit = cluster.synchronous and not cluster.sync.quorum
+    if each_has_every_commit and any(elections.blocker(after_promises, standby) is None for standby in standbys):
         return ()
-    return tuple(each for each in standbys if election.only_a_source(held, each) and not each.tags.nostream)
+    return tuple(standby for standby in standbys if elections.only_a_source(election, standby) and not standby.tags.nostream)
 
 
-def _source_for(held: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
-    """The most advanced source, if the member could take over with its WAL, and no other member has that already."""
-    best = max(held.sources, key=_end, default=None)
-    if best is None or not member.reachable or _end(best) <= _end(member) or election.blocker(held, member, Assume.FETCHES):
+def _source_for(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
+    """Returns the most advanced source, if the member could take over with its WAL, and no other member has that already."""
+    source = max(election.sources, key=_wal_end, default=None)
+    if source is None or not member.reachable or _wal_end(source) <= _wal_end(member):
         return None
-    running = (each for each in others if each.reachable)
-    needless = any(each.primary or (_end(each) >= _end(best) and not election.blocker(held, each)) for each in running)
-    return None if needless else best
+    if elections.blocker(election, member, Assume.FETCHES):
+        return None
+    for other in others:
+        could_take_over = _wal_end(other) >= _wal_end(source) and elections.blocker(election, other) is None
+        if other.reachable and (other.primary or could_take_over):
+            return None
+    return source
 
 
-def _fetched(member: PeerStatus, source: PeerStatus) -> PeerStatus:
-    return replace(member, lsn=source.lsn, timeline=source.timeline)
+def _after_fetching(election: Election, place: Standing, members: Collection[PeerStatus]) -> Standing:
+    """Returns the place that a member will have once it has the WAL of its source, if it has one."""
+    if place.source is None:
+        return place
+    return standing(election, replace(place.member, lsn=place.source.lsn, timeline=place.source.timeline), members)
 
 
-def _may_be_ahead(held: Election, other: PeerStatus, member: PeerStatus) -> bool:
-    """Whether `other` is coming up with more WAL. If nothing is known of it, only the last leader may have more.
+def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> bool:
+    """Returns whether `other` is coming up with more WAL. If its WAL is not known, only the last leader may have more.
 
-    The last leader is also expected while its host is up and its agent is not, if no leader was seen yet: all have just
-    started, as after a power cut.
+    The last leader is also expected while its host is up and its agent is not, if no leader was seen yet. Then all members
+    have just started, as after a power cut.
     """
-    lines = held.cluster.history.lines
+    history = election.cluster.history.lines
+    last_promoted = history[-1].leader if history else ""
     if other.reachable or other.wal_end is None:
-        stored = held.cluster.member(other.name)
-        led = lines[-1].leader == other.name if lines else stored is not None and health.is_leading(stored)
-        return other.unserved and held.seen_leader is None and led
+        was_leader = last_promoted == other.name if history else health.is_leading(election.cluster.member(other.name))
+        return other.unserved and election.seen_leader is None and was_leader
     if other.wal_end != UNKNOWN_END:
         return other.wal_end.lsn > member.position
-    return (held.seen_leader or (lines[-1].leader if lines else "")) in ("", other.name)
+    return (election.seen_leader or last_promoted) in ("", other.name)
 
 
-def _end(member: PeerStatus) -> WalEnd:
+def _wal_end(member: PeerStatus) -> WalEnd:
     return WalEnd(member.timeline or 0, member.position)
