@@ -24,7 +24,7 @@ from dataclasses import replace
 
 from pgctl.ha.replication.outdated_dcs import Outdated
 from pgctl.ha.replication.replay_progress import Standstill
-from pgctl.ha.sync.slow import Confirmations
+from pgctl.ha.sync.slow import AwaitedPosition, Confirmations
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model.history import History, HistoryLine
@@ -66,13 +66,13 @@ def commits(draft, words):
 
 def unconfirmed(draft, words):
     known = draft.memory.of(Confirmations)
-    added = {words.first(): (words.lsn(), NOW - words.number("for"))}
+    added = {words.first(): AwaitedPosition(words.lsn(), NOW - words.number("for"))}
     draft.memory = draft.memory.put(known._replace(awaited={**known.awaited, **added}))
 
 
 def unflushed(draft, words):
     known = draft.memory.of(Confirmations)
-    added = {words.first(): (words.lsn() + 1, NOW - words.number("for"))}
+    added = {words.first(): AwaitedPosition(words.lsn() + 1, NOW - words.number("for"))}
     draft.memory = draft.memory.put(known._replace(unflushed={**known.unflushed, **added}))
 
 

@@ -7,7 +7,7 @@ silent a  [for 0.3]  [wal 0/50]      its host answers no probe; for so long sinc
 
 from dataclasses import replace
 
-from pgctl.ha.sync.host_loss import Suspicion, Suspicions
+from pgctl.ha.sync.host_loss import SignsOfLife, Suspicion, Suspicions
 
 NOW = 1000.0
 
@@ -23,7 +23,7 @@ def silent(draft, words):
     name, seconds = words.first(), words.value("for")
     draft.silent |= {name}
     if seconds:
-        found = Suspicion((words.lsn("wal") or 0, words.number("key") or 0), NOW - 2, True, NOW - float(seconds))
+        found = Suspicion(SignsOfLife(words.lsn("wal") or 0, words.number("key") or 0), NOW - 2, True, NOW - float(seconds))
         draft.memory = draft.memory.put(Suspicions({**draft.memory.of(Suspicions).by_member, name: found}))
 
 

@@ -1,8 +1,9 @@
-"""Which standbys should be synchronous: which are eligible, in which order, how many. Pure.
+"""Chooses the synchronous standbys: it finds the eligible ones, ranks them, and takes as many as are wanted. Pure.
 
-Names compare without case here, and are spelt as their members spell them.
+Names are compared without regard to case here, and are spelt as their members spell them.
 """
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.ha.sync import evidence, host_loss, planner, slow
@@ -17,189 +18,222 @@ from pgctl.model.settings import SyncMode
 from pgctl.model.sync import PLACEHOLDER, parse_sync_names
 
 RETURN = 3.0
-"""Seconds that synchronous standbys have to connect again after a start of the primary, before commits continue without
-them.
+"""After a start of the primary, its synchronous standbys have so many seconds to connect before commits stop waiting.
 
 They try every second. Without them only this member could be the leader, and would have the latest commits alone.
 """
 
 _EXPECTED_WITHIN = 5.0
-"""Seconds after a promotion within which the other standbys usually connect."""
+"""The other standbys usually connect within so many seconds after a promotion."""
 
 _RANK = {"sync": 0, "quorum": 0, "potential": 1}
-"""pg_stat_replication.sync_state → rank: standbys that are synchronous already come first."""
+"""This ranks pg_stat_replication.sync_state, so that the standbys that are synchronous already come first."""
 
 
 class AddedCandidate(NamedTuple):
-    """Names the standby that is synchronous only for a switchover. If that fails, it does not displace the usual one."""
+    """This standby is synchronous only for a switchover. If the switchover fails, it does not displace the usual one."""
 
     name: str | None = None
 
 
+class Standby(NamedTuple):
+    """This member streams from the primary through `sender`, and has confirmed the WAL up to `position`."""
+
+    member: Member
+    sender: WalSender
+    position: Lsn
+
+
 def observe(view: View) -> AddedCandidate:
-    """It is remembered for as long as the request is open, or PostgreSQL or `/sync` has its name."""
-    last = view.recall(AddedCandidate)
+    """Remembers the candidate for as long as its request is open, or PostgreSQL or `/sync` still has its name."""
+    remembered = view.recall(AddedCandidate)
     if not was_read(view):
-        return last
-    cluster, request = view.cluster, view.cluster.failover_request
+        return remembered
+    cluster = view.cluster
+    request = cluster.failover_request
     if view.leads and request is not None and sync_candidate.pending(cluster, request):
         return AddedCandidate(request.candidate)
     named = evidence.member_spellings(view, (*cluster.sync.standbys, *parse_sync_names(view.server.sync_names).names))
-    beside_usual = last.name in named and len(named) > view.settings.synchronous_node_count
-    return last if view.leads and beside_usual else AddedCandidate()
+    is_still_extra = remembered.name in named and len(named) > view.settings.synchronous_node_count
+    return remembered if view.leads and is_still_extra else AddedCandidate()
 
 
 def quorum_mode(view: View) -> bool:
+    """Returns whether any `synchronous_node_count` of the chosen standbys may confirm a commit."""
     return view.settings.synchronous_mode is SyncMode.QUORUM
 
 
 def goal(view: ReadView, published: PublishedVoters) -> Goal:
-    """What `/sync` and PostgreSQL should say.
-
-    In strict mode without a standby it stays as published, and commits wait; but not for a member that is to be forgotten,
-    as it will never confirm one.
-    """
+    """Returns what `/sync` and PostgreSQL should say."""
     if returning(view, published):
         return Goal(published, planner.required_for(published))
     chosen = frozenset(chosen_names(view))
-    if chosen or not view.settings.synchronous_mode_strict:
-        return planner.goal_for(chosen, view.settings.synchronous_node_count, quorum=quorum_mode(view))
-    gone = {name.lower() for name in view.forgotten}
-    left = frozenset(name for name in published.voters if name.lower() not in gone)
-    if left != published.voters:
-        published = planner.goal_for(left, len(published.voters) - published.quorum, quorum=published.quorum > 0).published
+    if not chosen and view.settings.synchronous_mode_strict:
+        return _goal_without_standby(view, published)
+    return planner.goal_for(chosen, view.settings.synchronous_node_count, quorum=quorum_mode(view))
+
+
+def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
+    """Keeps the published standbys, so that commits wait for them in strict mode.
+
+    A member that is to be forgotten is taken out, because it will never confirm a commit.
+    """
+    forgotten = {name.lower() for name in view.forgotten}
+    remaining = frozenset(name for name in published.voters if name.lower() not in forgotten)
+    if remaining != published.voters:
+        confirmations = len(published.voters) - published.quorum
+        published = planner.goal_for(remaining, confirmations, quorum=published.quorum > 0).published
     return Goal(published, never_empty(planner.required_for(published)))
 
 
 def returning(view: ReadView, published: PublishedVoters) -> Names:
-    """Published standbys that run, and still have time to connect to a primary that has just started."""
-    since = view.recall(SyncEvidence).run_since
-    if since is None or view.now - since >= RETURN:
+    """Returns the published standbys that run, and still have time to connect to a primary that has just started."""
+    started_at = view.recall(SyncEvidence).run_since
+    if started_at is None or view.now - started_at >= RETURN:
         return planner.NONE
-    run = {member.name for member in view.cluster.members if member.state == State.RUNNING and not member.tags.nosync}
-    return (published.voters & run) - evidence.streaming(view).keys()
+    running = {member.name for member in view.cluster.members if _runs_and_may_be_synchronous(member)}
+    return (published.voters & running) - evidence.streaming(view).keys()
+
+
+def _runs_and_may_be_synchronous(member: Member) -> bool:
+    return member.state == State.RUNNING and not member.tags.nosync
 
 
 def never_empty(names: RequiredStandbys) -> RequiredStandbys:
-    """In strict mode the names are never empty: without a standby commits wait."""
+    """Returns names for strict mode, in which commits wait even if there is no standby to wait for."""
     return names if names.names else RequiredStandbys(frozenset({PLACEHOLDER}), 1)
 
 
 def chosen_names(view: ReadView) -> tuple[str, ...]:
-    """The desired names: the usual ones, stand-ins for those whose hosts are silent, and the candidate of a switchover."""
+    """Returns the usual standbys, stand-ins for those whose hosts are silent, and the candidate of a switchover."""
     usual = _usual(view)
     return tuple(dict.fromkeys((*usual, *_stand_ins(view, usual), *_for_switchover(view))))
 
 
 def _stand_ins(view: ReadView, usual: tuple[str, ...]) -> tuple[str, ...]:
-    """The next standbys in line, one for each usual one that is suspected. They are proven by the time that it is lost."""
+    """Returns one more standby for each usual one whose host is suspected, so that it is proven when that host is lost."""
     suspected = host_loss.suspected(view)
     if quorum_mode(view) or suspected.isdisjoint(usual):
         return ()
-    others = (member.name for member, _ in _near_enough(view, eligible(view)) if member.name not in (*usual, *suspected))
-    return tuple(others)[: len(suspected.intersection(usual))]
+    others = [member.name for member in _near_enough(view, eligible(view)) if member.name not in (*usual, *suspected)]
+    return tuple(others[: len(suspected.intersection(usual))])
 
 
 def expected(view: ReadView) -> bool:
-    """Whether a primary that has just begun to commit alone may get its first synchronous standby at any moment."""
-    if view.cluster.sync.standbys or view.since(view.recall(SyncEvidence).role_since) >= _EXPECTED_WITHIN:
+    """Returns whether a primary that has just begun to commit alone may get a synchronous standby at any moment."""
+    promoted_at = view.recall(SyncEvidence).role_since
+    if view.cluster.sync.standbys or promoted_at is None or view.since(promoted_at) >= _EXPECTED_WITHIN:
         return False
-    others = (member for member in view.cluster.members if member.name != view.me and not member.tags.nosync)
-    return view.recall(SyncEvidence).role_since is not None and any(member.state == State.RUNNING for member in others)
+    return any(member.name != view.me and _runs_and_may_be_synchronous(member) for member in view.cluster.members)
 
 
 def _for_switchover(view: ReadView) -> tuple[str, ...]:
-    """The candidate of a switchover that is due, or will be before the leader has had a cycle and the time to prove it.
+    """Returns the candidate of a switchover that is due, or will be before the leader has had the time to prove it.
 
-    It is added, and replaces none: the cluster keeps its failover candidates whatever becomes of the request. Commits will
-    wait for it, so it must be prompt, and have caught up.
+    The candidate is added and replaces no standby, so the cluster can fail over whatever becomes of the request. Commits
+    will wait for it, so it must be prompt and must have caught up.
     """
     request = view.cluster.failover_request
-    named, at = sync_candidate.named(view.cluster, request), request.scheduled_at if request else None
-    if named is None or (at is not None and at.timestamp() - view.wall > view.settings.loop_wait + election.CATCH_UP_WITHIN):
+    candidate = sync_candidate.named(view.cluster, request)
+    if request is None or candidate is None:
         return ()
-    sender = next((sender for member, sender in eligible(view) if member.name == named.name), None)
-    if sender is None or named.tags.nofailover or named.name in slow.overdue(view):
+    due_in = request.scheduled_at.timestamp() - view.wall if request.scheduled_at else 0.0
+    if due_in > view.settings.loop_wait + election.CATCH_UP_WITHIN:
         return ()
-    behind = lag(view.server.lsn or Lsn(0), evidence.position(view, sender) or Lsn(0))
-    return (named.name,) if sender.sync_priority > 0 or behind <= view.settings.maximum_lag_on_failover else ()
+    standby = next((each for each in eligible(view) if each.member.name == candidate.name), None)
+    if standby is None or candidate.tags.nofailover or candidate.name in slow.overdue(view):
+        return ()
+    is_synchronous_already = standby.sender.sync_priority > 0
+    has_caught_up = lag(view.server.lsn or Lsn(0), standby.position) <= view.settings.maximum_lag_on_failover
+    return (candidate.name,) if is_synchronous_already or has_caught_up else ()
 
 
 def _usual(view: ReadView) -> tuple[str, ...]:
-    """Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those that cannot or should not be promoted
-    only to fill up, or to stand in for slow ones.
+    """Returns the standbys that are synchronous while no host is suspected and no switchover is requested."""
+    ranked = _near_enough(view, eligible(view))
+    chosen = _for_quorum(view, ranked) if quorum_mode(view) else ranked[: view.settings.synchronous_node_count]
+    return tuple(member.name for member in chosen)
+
+
+def _for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
+    """Returns all standbys that would make a good primary.
+
+    The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
     """
     wanted = view.settings.synchronous_node_count
-    found = _near_enough(view, eligible(view))
-    if not quorum_mode(view):
-        return tuple(member.name for member, _ in found[:wanted])
-    first = [member for member, _ in found if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
-    more = [member for member, _ in found if member not in first]
-    slower = slow.standbys(view)
-    prompt = sum(member.name not in slower for member in first)
-    enough = max(wanted - len(first), min(wanted - prompt, sum(member.name not in slower for member in more)))
-    return tuple(member.name for member in (*first, *more[: max(0, enough)]))
+    preferred = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
+    reserve = [member for member in ranked if member not in preferred]
+    slow_names = slow.standbys(view)
+    prompt_preferred = sum(member.name not in slow_names for member in preferred)
+    prompt_reserve = sum(member.name not in slow_names for member in reserve)
+    to_reach_count = wanted - len(preferred)
+    to_stand_in = min(wanted - prompt_preferred, prompt_reserve)
+    return preferred + reserve[: max(0, to_reach_count, to_stand_in)]
 
 
-def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
-    """Members that may be synchronous with their walsender, the best first."""
-    listed, stalled = view.cluster.sync, slow.stalled(view)
-    found = [
-        (member, sender)
-        for member in view.cluster.members
-        if (sender := evidence.streaming(view).get(member.name)) is not None
-        and member.name != view.me
-        and member.state == State.RUNNING
-        and not member.tags.nosync
-        and (not view.server.problem or member.replication_state == "streaming")  # else the walsender may be long gone
-        and (position := evidence.position(view, sender)) is not None
-        and not _hangs(view, member, position)
-        and member.name not in stalled
-        and not _cascades(view, member)
-    ]
-    overdue, slower = slow.overdue(view), slow.standbys(view)
-    found.sort(
-        key=lambda one: (
-            one[0].name in overdue,  # present evidence ranks above remembered evidence
-            one[0].replay_hangs,
-            one[0].name in slower,
-            one[0].tags.nofailover,
-            bool(one[0].hazard),
-            -one[0].tags.sync_priority,
-            one[0].name == view.recall(AddedCandidate).name,
-            _RANK.get(one[1].sync_state, 2),
-            not listed.is_standby(one[0].name),
-            -(evidence.position(view, one[1]) or 0),
-            one[0].name,
-        )
+def eligible(view: ReadView) -> list[Standby]:
+    """Returns the standbys that could be synchronous now, the best first."""
+    senders = evidence.streaming(view)
+    standbys = []
+    for member in view.cluster.members:
+        sender = senders.get(member.name)
+        position = None if sender is None else evidence.position(view, sender)
+        if sender is not None and position is not None and _can_confirm(view, member, position):
+            standbys.append(Standby(member, sender, position))
+    return sorted(standbys, key=lambda standby: _sort_key(view, standby))
+
+
+def _can_confirm(view: ReadView, member: Member, position: Lsn) -> bool:
+    """Returns whether commits may wait for this member, which has a walsender on the primary."""
+    if member.name == view.me or not _runs_and_may_be_synchronous(member):
+        return False
+    # If the primary cannot be asked, the walsender may be long gone. Then the standby must say itself that it streams.
+    if view.server.problem and member.replication_state != "streaming":
+        return False
+    return not (_hangs(view, member, position) or member.name in slow.stalled(view) or _cascades(view, member))
+
+
+def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
+    """Returns the key by which the best standby sorts first."""
+    member = standby.member
+    return (
+        member.name in slow.overdue(view),  # present evidence ranks above remembered evidence
+        member.replay_hangs,
+        member.name in slow.standbys(view),
+        member.tags.nofailover,
+        bool(member.hazard),
+        -member.tags.sync_priority,
+        member.name == view.recall(AddedCandidate).name,
+        _RANK.get(standby.sender.sync_state, 2),
+        not view.cluster.sync.is_standby(member.name),
+        -standby.position,
+        member.name,
     )
-    return found
 
 
 def _hangs(view: View, member: Member, position: Lsn) -> bool:
-    """Whether commits would wait for a standby that does not answer its own agent, or for a replay that hangs.
+    """Returns whether commits would wait for a standby that does not answer its own agent, or for a replay that hangs.
 
-    The key of the former says `running`, without a position. A standby that has all WAL delays no commit, and may only
-    be slow to answer.
+    A standby that has all WAL delays no commit, and may only be slow to answer.
     """
+    does_not_answer = member.xlog_location is None
     never_applies = member.replay_hangs and view.server.synchronous_commit == "remote_apply"
-    return (member.xlog_location is None or never_applies) and position < (view.server.lsn or 0)
+    return (does_not_answer or never_applies) and position < (view.server.lsn or 0)
 
 
-def _near_enough(view: View, found: list[tuple[Member, WalSender]]) -> list[tuple[Member, WalSender]]:
-    """The standbys that are not too far behind the best of them, or behind the primary if there is only one."""
-    most = view.settings.maximum_lag_on_syncnode
-    if most <= 0 or not found:
-        return found
-    best = max(evidence.position(view, sender) or 0 for _, sender in found)
-    best = (view.server.lsn or best) if len(found) == 1 else best
-    return [
-        (member, sender) for member, sender in found if lag(Lsn(best), evidence.position(view, sender) or Lsn(0)) <= most
-    ]
+def _near_enough(view: View, standbys: Sequence[Standby]) -> list[Member]:
+    """Returns the members that are not too far behind the best standby, or behind the primary if there is only one."""
+    allowed_lag = view.settings.maximum_lag_on_syncnode
+    if allowed_lag <= 0 or not standbys:
+        return [standby.member for standby in standbys]
+    reference = max(standby.position for standby in standbys)
+    if len(standbys) == 1:
+        reference = view.server.lsn or reference
+    return [standby.member for standby in standbys if lag(reference, standby.position) <= allowed_lag]
 
 
 def _cascades(view: ReadView, member: Member) -> bool:
-    """Whether the member should stream from another one, which streams from here directly or through others."""
+    """Returns whether the member should stream from another standby, which is fed by this primary."""
     seen: set[str] = set()
     source = member.tags.replicatefrom
     while source and source != view.me and source not in seen:

@@ -1,8 +1,8 @@
-"""What is known of the names that PostgreSQL runs with: since when, and which standbys have caught up under them. Pure.
+"""Tracks since when PostgreSQL runs with its synchronous_standby_names, and which standbys have caught up since. Pure.
 
-Invariant. A member is proven once it has flushed all that may have been acknowledged under other names. Three probes at
-least: one sees the names in effect; one at which every process has taken them up marks the position in the WAL; a later one
-finds the member past it. Any change in between starts the three probes again.
+Invariant. A member is proven once it has flushed all that may have been acknowledged under other names. That takes at
+least three probes. The first sees the names in effect. The second, at which every process has taken them up, marks the
+position in the WAL. The third finds the member past that mark. Any change in between starts the three probes again.
 
 Not every process of a server reads its configuration at once. A walsender goes by the names that it has read, which its
 sync_priority shows. That commits wait at all is switched on by the checkpointer, which may be busy with a checkpoint: so
@@ -21,7 +21,7 @@ from pgctl.primitives.units import Instant
 
 
 class SyncEvidence(NamedTuple):
-    """What is known of the `names` that a server runs with. `server_run` identifies one run of it.
+    """This is what is known of the `names` that a server runs with. `server_run` is its pid, start time and role.
 
     `wal_mark` is the WAL position when all processes used the names. `proven` standbys have flushed past it since.
     """
@@ -29,45 +29,59 @@ class SyncEvidence(NamedTuple):
     server_run: tuple[int, float, str] | None = None
     names: str = ""
     switched_on: bool = False
-    """Whether commits waited for names before these, so that PostgreSQL has switched the waiting on."""
+    """Commits waited for other names before these, so PostgreSQL has switched the waiting on."""
     wal_mark: Lsn | None = None
     proven: frozenset[str] = frozenset()
     nudges: int = 0
-    """How often standbys were made to answer under these names."""
+    """The standbys were made to answer so many times under these names."""
     run_since: Instant | None = None
-    """When this run of the server was first seen."""
+    """This run of the server was first seen at that time."""
     role_since: Instant | None = None
-    """When it was first seen in its present role, as a primary or as a standby."""
+    """The server was first seen in its present role, as a primary or as a standby, at that time."""
 
 
 def observe(view: View) -> SyncEvidence:
-    """The evidence with the news of this probe."""
-    server, last = view.server, view.recall(SyncEvidence)
+    """Returns the evidence, updated by this cycle's probe of the server."""
+    server = view.server
     if not view.settings.synchronous or server.phase not in (Phase.PRIMARY, Phase.STANDBY):
         return SyncEvidence()
-    life = (server.postmaster.pid, server.postmaster.started, server.phase.value) if server.postmaster else None
-    if life != last.server_run or server.sync_names != last.names:
-        same_run = life is not None and last.server_run is not None and life[:2] == last.server_run[:2]
-        waited = same_run and (last.switched_on or last.wal_mark is not None) and last.names != ""
-        since = last.run_since if same_run else view.now
-        role_since = last.role_since if life == last.server_run else view.now
-        return SyncEvidence(life, server.sync_names, switched_on=waited, run_since=since, role_since=role_since)
+    previous = view.recall(SyncEvidence)
+    server_run = (server.postmaster.pid, server.postmaster.started, server.phase.value) if server.postmaster else None
+    if server_run != previous.server_run or server.sync_names != previous.names:
+        return _after_change(view, previous, server_run)
     if server.problem:  # its state is an old answer, and the names may have changed since
-        return last._replace(switched_on=False, wal_mark=None, proven=frozenset())
-    if last.wal_mark is None:
-        ready = last.switched_on or server.checkpointer_idle
-        return last._replace(wal_mark=server.lsn or Lsn(0)) if ready else last
-    return last._replace(proven=last.proven | _caught_up(view, last.wal_mark))
+        return previous._replace(switched_on=False, wal_mark=None, proven=frozenset())
+    if previous.wal_mark is None:
+        all_use_names = previous.switched_on or server.checkpointer_idle
+        return previous._replace(wal_mark=server.lsn or Lsn(0)) if all_use_names else previous
+    return previous._replace(proven=previous.proven | _caught_up(view, previous.wal_mark))
+
+
+def _after_change(view: View, previous: SyncEvidence, server_run: tuple[int, float, str] | None) -> SyncEvidence:
+    """Returns the evidence that is left after a restart, a promotion or a change of the names."""
+    same_process = server_run is not None and previous.server_run is not None and server_run[:2] == previous.server_run[:2]
+    commits_waited = previous.names != "" and (previous.switched_on or previous.wal_mark is not None)
+    return SyncEvidence(
+        server_run,
+        view.server.sync_names,
+        switched_on=same_process and commits_waited,
+        run_since=previous.run_since if same_process else view.now,
+        role_since=previous.role_since if server_run == previous.server_run else view.now,
+    )
 
 
 def provable(view: View) -> bool:
-    """Whether a standby can be proven as soon as it has caught up: the server answers, and no checkpoint delays that."""
-    known = view.recall(SyncEvidence)
-    return not view.server.problem and (known.switched_on or known.wal_mark is not None or view.server.checkpointer_idle)
+    """Returns whether a standby can be proven as soon as it has caught up.
+
+    That needs a server that answers, and no checkpoint that keeps it from waiting for standbys.
+    """
+    evidence = view.recall(SyncEvidence)
+    waiting_is_on = evidence.switched_on or evidence.wal_mark is not None
+    return not view.server.problem and (waiting_is_on or view.server.checkpointer_idle)
 
 
 def _caught_up(view: View, mark: Lsn) -> frozenset[str]:
-    """The listed members that stream past the mark; none while a walsender still uses other names."""
+    """Returns the listed members that have flushed past the mark, or none while a walsender still uses other names."""
     listed = member_spellings(view, parse_sync_names(view.server.sync_names).names)
     senders = streaming(view)
     if any(sender.sync_priority > 0 and name not in listed for name, sender in senders.items()):
@@ -80,22 +94,23 @@ def _caught_up(view: View, mark: Lsn) -> frozenset[str]:
 
 
 def streaming(view: View) -> dict[str, WalSender]:
-    """Member name → its most advanced walsender. A name under which several hosts stream is left out, as no single one of
-    them has what it confirms.
+    """Returns the most advanced walsender of each standby that streams, by the member's name.
+
+    A name under which several hosts stream is left out, because none of them alone has all that is confirmed in that name.
     """
-    found: dict[str, list[WalSender]] = {}
+    senders_by_name: dict[str, list[WalSender]] = {}
     for sender in view.server.senders:
         if sender.state == "streaming":
-            found.setdefault(member_spelling(view, sender.application_name), []).append(sender)
+            senders_by_name.setdefault(member_spelling(view, sender.application_name), []).append(sender)
     return {
         name: max(senders, key=lambda sender: sender.flush_lsn or 0)
-        for name, senders in found.items()
+        for name, senders in senders_by_name.items()
         if len({sender.client_addr for sender in senders}) == 1
     }
 
 
 def position(view: View, sender: WalSender) -> Lsn | None:
-    """The position that commits wait for."""
+    """Returns the standby's position that commits wait for, which depends on synchronous_commit."""
     match view.server.synchronous_commit:
         case "remote_apply":
             return sender.replay_lsn
@@ -106,11 +121,14 @@ def position(view: View, sender: WalSender) -> Lsn | None:
 
 
 def member_spelling(view: View, name: str) -> str:
-    """`name` as its member spells it, also if PostgreSQL has cut it; an unknown name stays as it is."""
+    """Returns the name as its member spells it, also if PostgreSQL has truncated it. An unknown name stays as it is."""
     members = [] if view.last_read is None else [member.name for member in view.last_read.members]
-    whole = (member for member in members if member.lower() == name.lower())
-    return next(whole, next((member for member in members if cut(member).lower() == name.lower()), name))
+    whole_matches = [member for member in members if member.lower() == name.lower()]
+    if whole_matches:
+        return whole_matches[0]
+    return next((member for member in members if cut(member).lower() == name.lower()), name)
 
 
 def member_spellings(view: View, names: frozenset[str] | tuple[str, ...]) -> Names:
+    """Returns the names as their members spell them."""
     return frozenset(member_spelling(view, name) for name in names)

@@ -1,4 +1,4 @@
-"""Hosts that are lost, and fast failover: whom to probe, when silence counts, and what follows from it. Pure.
+"""Decides which hosts to probe, when a silent host counts as lost, and whether a fast failover follows. Pure.
 
 The leader and its synchronous standbys probe each other's kernels (`agent.workers.host_watch`). Nothing waits for a host
 that is lost: the leader replaces such a standby, and an election does not ask such a member. With `fast_failover` a
@@ -44,38 +44,53 @@ from pgctl.model import addresses, fast_failover
 from pgctl.model.member import Member
 from pgctl.primitives.units import Instant
 
-CALM, HASTY = 0.25, 0.05
-"""Seconds between two probes of a host that answers, and of one whose answer is missing."""
+CALM = 0.25
+"""A host that answers is probed every so many seconds."""
+HASTY = 0.05
+"""A host whose answer is missing is probed every so many seconds."""
 CONFIRM = 0.2
-"""Seconds for which a host must stay silent after the DCS has answered: this member may have been the one cut off."""
+"""A host must stay silent for so many seconds after the DCS has answered, for this member may have been partitioned."""
 _LEADER_SHARE = 0.55
+"""The leader suspects a standby after this share of `host_silence_timeout`."""
 
 Place = tuple[str, int]
 
 
 class Watch(NamedTuple):
-    """What to probe: by member, the places at which its kernel answers. The limits are numbers of unanswered probes."""
+    """This says what to probe. `hosts` has, for each member, the addresses at which its kernel answers."""
 
     hosts: Mapping[str, tuple[Place, ...]] = MappingProxyType({})
     silent_after: int = 0
+    """A host counts as silent after so many unanswered probes."""
     isolated_after: int = 0
-    """From all hosts, and without the DCS, before the fence stops this leader's server; 0: never."""
+    """The fence stops this leader's server after so many probes that no host answers, without the DCS. 0 means never."""
+
+
+class SignsOfLife(NamedTuple):
+    """These numbers grow only while the other host lives. They are 0 where they are not known."""
+
+    wal_position: int = 0
+    """WAL has passed between this member and the other one up to here."""
+    leader_revision: int = 0
+    """The other member's leader key has this revision."""
 
 
 class Suspicion(NamedTuple):
-    """About one silent host. `signs` are the numbers that grow only if it lives."""
+    """This is what is known of one host that does not answer its probes."""
 
-    signs: tuple[int, int]
+    signs_of_life: SignsOfLife
     silent_since: Instant
-    """It has answered no probe since then, at least."""
+    """The host has answered no probe since then, at least."""
     dcs_read: bool = False
     since: Instant | None = None
-    """The start of the first cycle after one that has read the DCS."""
+    """The time `CONFIRM` runs from then, which is the start of the first cycle after one that has read the DCS."""
     refuted: bool = False
-    """It lives, and something drops the probes. They then count for nothing until it answers one again."""
+    """The host lives, and something drops the probes. They then count for nothing until it answers one again."""
 
 
 class Suspicions(NamedTuple):
+    """A member remembers these suspicions between its cycles."""
+
     by_member: Mapping[str, Suspicion] = MappingProxyType({})
 
 
@@ -83,35 +98,38 @@ class Suspicions(NamedTuple):
 
 
 def watch(view: View) -> Watch:
-    """What to probe until the next cycle. A silent host stays in it, or its silence would be forgotten at once."""
+    """Returns what to probe until the next cycle. A silent host stays in it, or its silence would be forgotten at once."""
     cluster = view.last_read
     if cluster is None or not cluster.synchronous or not cluster.settings.host_silence_timeout:
         return Watch()
-    sync, known = cluster.sync, {each.name: each for each in (*view.recall(Vacancy).known_members, *cluster.members)}
-    leads = sync.leads(view.me)
-    fences = leads and view.lease.held and fast_failover.obstacle(cluster) is None
+    sync = cluster.sync
+    is_leader = sync.leads(view.me)
+    stops_if_isolated = is_leader and view.lease.held and fast_failover.obstacle(cluster) is None
 
-    def matters(name: str) -> bool:
-        partner = sync.is_standby(name) if leads else sync.leads(name) and sync.is_standby(view.me)
-        return name != view.me and (fences or partner or name in view.silent)
+    def is_probed(name: str) -> bool:
+        is_partner = sync.is_standby(name) if is_leader else sync.leads(name) and sync.is_standby(view.me)
+        return name != view.me and (stops_if_isolated or is_partner or name in view.silent)
 
-    hosts = {str(name): places for name, each in known.items() if matters(name) and (places := _places(each))}
-    return Watch(hosts, _probes(_suspected_after(view)), _probes(view.settings.silence - CALM) if fences else 0)
+    members = {member.name: member for member in (*view.recall(Vacancy).known_members, *cluster.members)}
+    hosts = {str(name): places for name, member in members.items() if is_probed(name) and (places := _places(member))}
+    isolated_after = _probes(view.settings.silence - CALM) if stops_if_isolated else 0
+    return Watch(hosts, _probes(_suspected_after(view)), isolated_after)
 
 
 def _places(member: Member) -> tuple[Place, ...]:
-    """Its REST API and its server, as a firewall may drop either."""
-    found = (addresses.host_port(url) for url in (member.api_url, member.conn_url) if url)
-    return tuple(filter(None, found))
+    """Returns the addresses of the member's REST API and of its server, because a firewall may drop either."""
+    places = (addresses.host_port(url) for url in (member.api_url, member.conn_url) if url)
+    return tuple(filter(None, places))
 
 
 def _suspected_after(view: View) -> float:
-    leads = view.last_read is not None and view.last_read.sync.leads(view.me)
-    return _LEADER_SHARE * view.settings.silence if leads else view.settings.silence - CONFIRM
+    """Returns the seconds of silence after which this member suspects another host."""
+    is_leader = view.last_read is not None and view.last_read.sync.leads(view.me)
+    return _LEADER_SHARE * view.settings.silence if is_leader else view.settings.silence - CONFIRM
 
 
 def _probes(seconds: float) -> int:
-    """How many probes a silent host has missed so long after its last answer."""
+    """Returns how many probes a silent host has missed so many seconds after its last answer."""
     return round((seconds - CALM) / HASTY)
 
 
@@ -119,28 +137,33 @@ def _probes(seconds: float) -> int:
 
 
 def observe(view: View) -> Suspicions:
-    last = view.recall(Suspicions).by_member
-    return Suspicions({name: _suspicion(view, name, last.get(name)) for name in view.silent})
+    """Returns a suspicion for each host that is silent now."""
+    previous = view.recall(Suspicions).by_member
+    return Suspicions({name: _suspicion(view, name, previous.get(name)) for name in view.silent})
 
 
-def _suspicion(view: View, name: str, last: Suspicion | None) -> Suspicion:
-    signs = _signs(view, name)
-    if last is None:
+def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
+    signs = _signs_of_life(view, name)
+    if previous is None:
         return Suspicion(signs, Instant(view.now - _suspected_after(view) + CALM), was_read(view))
-    if any(now > before > 0 for now, before in zip(signs, last.signs, strict=True)):
-        return last._replace(refuted=True)
-    last = last._replace(signs=(signs[0] or last.signs[0], signs[1] or last.signs[1]))
+    earlier_signs = previous.signs_of_life
+    if any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True)):
+        return previous._replace(refuted=True)
+    latest_signs = SignsOfLife(
+        signs.wal_position or earlier_signs.wal_position, signs.leader_revision or earlier_signs.leader_revision
+    )
+    suspicion = previous._replace(signs_of_life=latest_signs)
     if not was_read(view):
-        return last if _confirmed(view, last) else last._replace(dcs_read=False, since=None)
-    return last._replace(dcs_read=True, since=view.began(last.since) if last.dcs_read else None)
+        return suspicion if _confirmed(view, suspicion) else suspicion._replace(dcs_read=False, since=None)
+    return suspicion._replace(dcs_read=True, since=view.began(suspicion.since) if suspicion.dcs_read else None)
 
 
-def _signs(view: View, name: str) -> tuple[int, int]:
-    """How far WAL has passed between here and that member, and the revision of its leader key; 0 where there is none."""
-    sender, leader = evidence.streaming(view).get(name), view.cluster and view.cluster.leader
-    if leader and leader.name == name:
-        return view.server.receive_lsn or 0, leader.revision
-    return (sender and sender.flush_lsn) or 0, 0
+def _signs_of_life(view: View, name: str) -> SignsOfLife:
+    leader = view.cluster.leader if view.cluster else None
+    if leader is not None and leader.name == name:
+        return SignsOfLife(view.server.receive_lsn or 0, leader.revision)
+    sender = evidence.streaming(view).get(name)
+    return SignsOfLife() if sender is None else SignsOfLife(sender.flush_lsn or 0)
 
 
 def _confirmed(view: View, suspicion: Suspicion) -> bool:
@@ -148,33 +171,35 @@ def _confirmed(view: View, suspicion: Suspicion) -> bool:
 
 
 def suspected(view: View) -> frozenset[str]:
-    """The members whose hosts are silent, and have given no other sign of life."""
+    """Returns the members whose hosts are silent, and have given no other sign of life."""
     return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if not each.refuted)
 
 
 def lost(view: View) -> frozenset[str]:
-    """The members whose hosts count as lost."""
+    """Returns the members whose hosts count as lost."""
     return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if _confirmed(view, each))
 
 
 def silent_since(view: View, name: str) -> Instant | None:
-    """Since when that member's host has been silent at least, if it is suspected."""
+    """Returns since when that member's host has been silent at least, or None if it is not suspected."""
     return view.recall(Suspicions).by_member[name].silent_since if name in suspected(view) else None
 
 
 def wake_in(view: View) -> float | None:
-    """Seconds until a cycle can confirm the next suspicion; None if none waits for that."""
+    """Returns the seconds until a cycle can confirm the next suspicion, or None if no suspicion waits for that."""
+    if not was_read(view):
+        return None
     waiting = (each for each in view.recall(Suspicions).by_member.values() if each.dcs_read and not each.refuted)
-    left = (0.0 if each.since is None else CONFIRM - view.since(each.since) for each in waiting)
-    return min((each for each in left if each >= 0), default=None) if was_read(view) else None
+    times_left = (0.0 if each.since is None else CONFIRM - view.since(each.since) for each in waiting)
+    return min((seconds for seconds in times_left if seconds >= 0), default=None)
 
 
 # --- fast failover ----------------------------------------------------------------------------------------------------
 
 
 def may_depose(view: ReadView) -> bool:
-    """Whether the leader's host is lost, and the proof holds for this member."""
-    cluster, sync = view.cluster, view.cluster.sync
-    listed = sync.leads(cluster.leader_name or "") and sync.is_standby(view.me)
-    announced = cluster.leader_member is not None and fast_failover.obstacle(cluster) is None
-    return cluster.leader_name in lost(view) and listed and announced
+    """Returns whether the leader's host is lost, and the proof of fast failover holds for this member."""
+    cluster = view.cluster
+    is_synchronous = cluster.sync.leads(cluster.leader_name or "") and cluster.sync.is_standby(view.me)
+    is_in_effect = cluster.leader_member is not None and fast_failover.obstacle(cluster) is None
+    return cluster.leader_name in lost(view) and is_synchronous and is_in_effect

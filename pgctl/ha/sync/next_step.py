@@ -1,7 +1,7 @@
-"""A leader's synchronous replication: from a view to the one next write of `/sync` or of the names. Pure.
+"""Decides on the leader's next write of `/sync` or of synchronous_standby_names, which are "the names" here. Pure.
 
-Invariant: first PostgreSQL, then `/sync`. A step is decided only while PostgreSQL runs with the names that were last written
-to its configuration, and each step ends the matter for this cycle; the next cycle, a moment later, decides on the next one.
+Invariant. A step is decided only while PostgreSQL runs with the names that were last written to its configuration. A cycle
+takes one step at most, and the next cycle, a moment later, decides on the next one.
 `/sync` is written with the revision that was read: if another wrote in between, the cycle ends. `planner` has the proof.
 
 A server that refuses its agent cannot confirm its names. Then the names last written count as in effect, and no standby
@@ -30,42 +30,45 @@ from pgctl.model.server import Phase
 from pgctl.model.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
 
 SOON = 0.05
-"""Seconds until the next cycle while a step is under way: a server reads its configuration within milliseconds."""
+"""While a step is under way, the next cycle runs after so many seconds. A server reloads within milliseconds."""
 REMEMBERED_WRITES = 16
-"""How many writes of `/sync` are remembered, with the revision before each: far more than a DCS lags behind."""
+"""So many writes of `/sync` are remembered, which is far more than a DCS lags behind."""
 NUDGES = 2
-"""The first when the names are seen in effect, the second because a walsender may read its configuration a moment later."""
+"""The standbys are nudged when the names are seen in effect, and again because a walsender may reload a moment later."""
 
 
 class SyncStep(NamedTuple):
-    """The names to run with (None: the operator's own), what to write, whether more is to come, and words for people.
-
-    `rewrite`: they were written before, and may have been overridden since. `awaits`: time alone may change this.
-    """
+    """This is what the leader does about synchronous replication in one cycle."""
 
     names: str | None
+    """The server is to run with these names. None leaves the operator's own setting in effect."""
     write: WriteSync | None = None
     pending: bool = False
+    """Another step follows soon."""
     reason: str = ""
+    """This describes the state for people."""
     alarm: bool = False
+    """The reason is logged as a warning."""
     rewrite: bool = False
+    """The names were written before, and may have been overridden since."""
     awaits: bool = False
+    """The step may change by the passing of time alone."""
 
 
 class OwnSyncWrites(NamedTuple):
-    """Revisions that the last own writes of `/sync` were made upon: a reading that still has one of them may be old."""
+    """This leader has overwritten these revisions of `/sync`, so a reading that still has one of them may be old."""
 
     upon: tuple[Revision, ...] = ()
 
 
 class NamesInEffect(NamedTuple):
-    """The names that the primary here was last seen to run with; None if it was not seen."""
+    """The primary here was last seen to run with these names. They are None if it was never seen."""
 
     names: str | None = None
 
 
 def observe(view: View) -> NamesInEffect:
-    """Names are changed only in cycles that have read the DCS, but may come into effect later."""
+    """Remembers the names in effect. They are changed only in cycles that have read the DCS, but may take effect later."""
     if view.server.phase is not Phase.PRIMARY:
         return view.recall(NamesInEffect)
     if was_read(view):
@@ -74,56 +77,56 @@ def observe(view: View) -> NamesInEffect:
 
 
 def choose(view: ReadView) -> SyncStep:
-    """The next step of a leader with a running primary."""
+    """Returns the next step of a leader whose primary runs."""
     cluster = view.cluster
-    revision, running = cluster.revision("sync"), running_names(view)
+    revision = cluster.revision("sync")
+    running = running_names(view)
     if not view.settings.synchronous:
-        gone = WriteSync(SyncState(), revision) if cluster.sync.active else None
-        return SyncStep(running if gone else None, gone, gone is not None)
+        return SyncStep(running, WriteSync(SyncState(), revision), pending=True) if cluster.sync.active else SyncStep(None)
     if cluster.sync.leader != view.me:
-        return SyncStep(running, WriteSync(SyncState(view.me), revision), True)
+        return SyncStep(running, WriteSync(SyncState(view.me), revision), pending=True)
     written = view.memory.conf
     if written is None or written.standby or written.sync_names is None:
         return SyncStep(running, pending=True)
     if parse_sync_names(written.sync_names) != parse_sync_names(running):
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
-        return SyncStep(written.sync_names, None, True, reason, rewrite=True)
+        return SyncStep(written.sync_names, pending=True, reason=reason, rewrite=True)
     if revision in view.recall(OwnSyncWrites).upon:
-        return SyncStep(
-            written.sync_names, WriteSync(cluster.sync, revision), True, "the DCS may not show the last write yet"
-        )
+        reason = "the DCS may not show the last write yet"
+        return SyncStep(written.sync_names, WriteSync(cluster.sync, revision), pending=True, reason=reason)
     return _step(view, written.sync_names, revision)
 
 
 def _step(view: ReadView, running: str, revision: Revision) -> SyncStep:
-    now = current_sync(view)
-    goal = sync_candidates.goal(view, now.published)
-    step = planner.next_step(now, goal)
-    reason, alarm = _describe(view, now)
+    """Returns the planner's next step, for a server that runs with the names that were last written."""
+    current = current_sync(view)
+    goal = sync_candidates.goal(view, current.published)
+    step = planner.next_step(current, goal)
+    reason, alarm = _describe(view, current)
     if isinstance(step, PublishedVoters):
         state = SyncState(view.me, tuple(sorted(step.voters)), step.quorum)
-        return SyncStep(running, WriteSync(state, revision), True, reason, alarm)
+        return SyncStep(running, WriteSync(state, revision), pending=True, reason=reason, alarm=alarm)
     if isinstance(step, RequiredStandbys):
-        return SyncStep(sync_names_text(view, step), None, True, reason, alarm)
-    names = sync_names_text(view, now.required) if now.required == goal.required else running
-    awaits = bool(sync_candidates.returning(view, now.published))
-    proof_due = now.published != goal.published and not view.server.problem
-    return SyncStep(names, None, proof_due or names != running, reason, alarm, awaits=awaits)
+        return SyncStep(sync_names_text(view, step), pending=True, reason=reason, alarm=alarm)
+    names = sync_names_text(view, current.required) if current.required == goal.required else running
+    awaits_standby = bool(sync_candidates.returning(view, current.published))
+    awaits_proof = current.published != goal.published and not view.server.problem
+    return SyncStep(names, pending=awaits_proof or names != running, reason=reason, alarm=alarm, awaits=awaits_standby)
 
 
 def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
-    """The memory with the revision that `/sync` was written upon, whatever the answer. The revision that a write made is
-    valid.
+    """Remembers the revision that `/sync` was written upon, whatever the answer was.
 
-    Kubernetes keeps the revision when the same text is written again, so that revision would never be trusted.
+    The revision that the write has made is not remembered. Kubernetes keeps the revision when the same text is written
+    again, so that revision would never be trusted.
     """
-    made = answer.revision if answer.outcome is EffectOutcome.APPLIED else None
-    last = (*memory.of(OwnSyncWrites).upon, upon)[-REMEMBERED_WRITES:]
-    return memory.put(OwnSyncWrites(tuple(each for each in last if each != made)))
+    new_revision = answer.revision if answer.outcome is EffectOutcome.APPLIED else None
+    overwritten = (*memory.of(OwnSyncWrites).upon, upon)[-REMEMBERED_WRITES:]
+    return memory.put(OwnSyncWrites(tuple(revision for revision in overwritten if revision != new_revision)))
 
 
 def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
-    """`/sync` as it was read, written before a server accepts writes with names that enforce it.
+    """Writes `/sync` again as it was read, before a server accepts writes with names that enforce it.
 
     If the reading is old, the write is refused and ends the cycle. If it succeeds, the DCS refuses every earlier write that
     is still on its way, also one of an earlier agent.
@@ -134,13 +137,16 @@ def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
 
 
 def nudge_standbys(view: View) -> tuple[NudgeStandbys, ...]:
-    """After a change of names, lets PostgreSQL check the commits that wait by the old ones."""
+    """Makes the standbys answer after a change of names, so that PostgreSQL checks the waiting commits again."""
     evidence = view.recall(SyncEvidence)
     return (NudgeStandbys(),) if view.settings.synchronous and evidence.names and evidence.nudges < NUDGES else ()
 
 
 def running_names(view: ReadView) -> str:
-    """The names in effect. If the server cannot be asked: those last written, or else those that `/sync` needs."""
+    """Returns the names in effect.
+
+    If the server cannot be asked, those that were last written count, or else those that `/sync` needs.
+    """
     if not view.server.problem:
         return view.server.sync_names
     written = view.memory.conf
@@ -148,51 +154,55 @@ def running_names(view: ReadView) -> str:
 
 
 def current_sync(view: ReadView) -> CurrentSync:
-    """The present state, for the planner."""
-    found = view.cluster.sync
+    """Returns the present state in the planner's terms."""
+    sync = view.cluster.sync
     running = parse_sync_names(running_names(view))
     return CurrentSync(
-        PublishedVoters(sync_evidence.member_spellings(view, found.standbys), found.quorum),
-        RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
-        view.recall(SyncEvidence).proven,
-        frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
-        sync_evidence.provable(view),
+        published=PublishedVoters(sync_evidence.member_spellings(view, sync.standbys), sync.quorum),
+        required=RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
+        proven=view.recall(SyncEvidence).proven,
+        streaming=frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
+        provable=sync_evidence.provable(view),
     )
 
 
 def sync_names_text(view: View, wanted: RequiredStandbys) -> str:
-    """The parameter's text, in the form of the mode."""
+    """Returns the value of synchronous_standby_names, in the form that the mode needs."""
     return show_sync_names(SyncNames(wanted.names, wanted.needed, sync_candidates.quorum_mode(view)))
 
 
 def names_for(view: View, state: SyncState) -> str:
-    """The names that enforce `state`."""
+    """Returns the value of synchronous_standby_names that enforces this state of `/sync`."""
     voters = sync_evidence.member_spellings(view, state.standbys)
     names = planner.required_for(PublishedVoters(voters, state.quorum))
     return sync_names_text(view, sync_candidates.never_empty(names) if view.settings.synchronous_mode_strict else names)
 
 
 def names_at_start(view: View) -> str | None:
-    """The names for a server that is about to accept writes: those that enforce what is published. A running primary keeps
-    its names. If neither is known, commits wait.
+    """Returns the names for a server that is about to accept writes, which must enforce what `/sync` says.
+
+    A running primary keeps its names. Without the DCS the server gets those that it last ran with. If these are not known
+    either, commits wait.
     """
     if not view.settings.synchronous:
         return None
     if was_read(view):
         return running_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.cluster.sync)
-    last = view.recall(NamesInEffect).names
-    return sync_names_text(view, sync_candidates.never_empty(RequiredStandbys(planner.NONE, 0))) if last is None else last
+    last_in_effect = view.recall(NamesInEffect).names
+    if last_in_effect is not None:
+        return last_in_effect
+    return sync_names_text(view, sync_candidates.never_empty(RequiredStandbys()))
 
 
-def _describe(view: ReadView, now: CurrentSync) -> tuple[str, bool]:
-    """The synchronous standbys, and whether to warn: in strict mode, if no member can confirm a commit."""
-    listed = ", ".join(sorted(now.published.voters))
-    if back := sync_candidates.returning(view, now.published):
-        return f"commits wait until {', '.join(sorted(back))} has connected again", False
+def _describe(view: ReadView, current: CurrentSync) -> tuple[str, bool]:
+    """Describes the synchronous standbys for people, and says whether that is a warning."""
+    listed = ", ".join(sorted(current.published.voters))
+    if returning := sync_candidates.returning(view, current.published):
+        return f"commits wait until {', '.join(sorted(returning))} has connected again", False
     if view.settings.synchronous_mode_strict and not sync_candidates.chosen_names(view):
         return "no synchronous standby: commits wait for one", True
     if stalled := ", ".join(sorted(slow.stalled(view))):
         return f"synchronous with {listed or 'no standby'}; connected, but confirming nothing: {stalled}", True
-    if slower := ", ".join(sorted(slow.standbys(view))):
-        return f"synchronous with {listed or 'no standby'}; too slow to confirm: {slower}", True
+    if too_slow := ", ".join(sorted(slow.standbys(view))):
+        return f"synchronous with {listed or 'no standby'}; too slow to confirm: {too_slow}", True
     return f"synchronous with {listed}" if listed else "no synchronous standby", False

@@ -1,10 +1,10 @@
-"""The next safe step between what `/sync` promises and what PostgreSQL waits for. Pure; knows no view and no rule.
+"""Finds the next safe change of what `/sync` promises, or of what PostgreSQL waits for. Pure; it knows no view or rule.
 
 Invariant. Any member that may be promoted by what `/sync` says has every commit that was ever acknowledged to a client.
 
-Proof. P is the primary and the leader that `/sync` names. V: published voters, q: votes that a racing member needs from
-others; so a winner and those it hears are q + 1 members of V + P, and it is behind none of them. S and k: PostgreSQL
-acknowledges a commit once P and k of S have flushed it. Two things make a published (V, q) safe:
+Proof. P is the primary and the leader that `/sync` names. V are the published voters, and q is the number of votes that a
+candidate needs from others. So a winner and those it hears are q + 1 members of V + P, and it is behind none of them.
+PostgreSQL acknowledges a commit once P and k of the standbys S have flushed it. Two things make a published (V, q) safe:
 
   commits to come    any q + 1 of V + P meet any k of S, or P: |V + S| <= q + k (`overlap`)
   commits of before  any q + 1 of V + P meet R, or P: |V - R| <= q, where R are members proven to have flushed all that
@@ -30,120 +30,128 @@ NONE: Names = frozenset()
 
 
 class PublishedVoters(NamedTuple):
-    """V and q, as in `/sync`."""
+    """These are V and q of the proof, as `/sync` has them."""
 
     voters: Names = NONE
     quorum: int = 0
 
 
 class RequiredStandbys(NamedTuple):
-    """S and k, as in `synchronous_standby_names`."""
+    """These are S and k of the proof, as `synchronous_standby_names` has them."""
 
     names: Names = NONE
     needed: int = 0
 
 
 class CurrentSync(NamedTuple):
-    """The present state: what is published, what is in effect, R, and the streaming standbys, which can confirm."""
+    """This is the present state. `proven` is R of the proof, and only the `streaming` standbys can confirm a commit."""
 
     published: PublishedVoters
     required: RequiredStandbys
     proven: Names = NONE
     streaming: Names = NONE
     provable: bool = True
-    """Whether a standby that catches up can be proven without a long wait."""
+    """A standby that catches up can be proven without a long wait."""
 
 
 class Goal(NamedTuple):
-    """The desired state; its two halves overlap."""
+    """This is the desired state. Its two halves overlap."""
 
     published: PublishedVoters
     required: RequiredStandbys
 
 
 def goal_for(chosen: Names, count: int, *, quorum: bool) -> Goal:
-    """The goal for these standbys. Priority mode: all of them confirm; quorum mode: `count` of them do."""
-    k = min(count, len(chosen)) if quorum else len(chosen)
-    return Goal(PublishedVoters(chosen, len(chosen) - k), RequiredStandbys(chosen, k))
+    """Returns the goal for these standbys. In priority mode all of them confirm a commit, and in quorum mode `count` do."""
+    needed = min(count, len(chosen)) if quorum else len(chosen)
+    return Goal(PublishedVoters(chosen, len(chosen) - needed), RequiredStandbys(chosen, needed))
 
 
 def required_for(published: PublishedVoters) -> RequiredStandbys:
-    """Names that overlap with `published`, for a server that is about to accept writes before anything was chosen."""
+    """Returns names that overlap with `published`, for a server that is to accept writes before anything was chosen."""
     voters = published.voters
     return RequiredStandbys(voters, max(1, len(voters) - published.quorum)) if voters else RequiredStandbys()
 
 
-def next_step(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
-    """What to publish or to put into effect next; None at the goal, or while what is in effect must be proven first."""
-    if (now.published, now.required) == goal:
+def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
+    """Returns what to publish or to put into effect next.
+
+    It returns None at the goal, and while the names in effect have yet to be proven.
+    """
+    if (current.published, current.required) == goal:
         return None
-    if now.published != goal.published and may_publish(goal.published, now):
+    if current.published != goal.published and may_publish(goal.published, current):
         return goal.published
-    if not overlap(now.published, now.required):
+    if not overlap(current.published, current.required):
         return PublishedVoters()
-    if now.required == goal.required:
-        return _publish_proven(now, goal)
-    if overlap(now.published, goal.required):
+    if current.required == goal.required:
+        return _publish_proven(current, goal)
+    if overlap(current.published, goal.required):
         return goal.required
-    return _intermediate(now, goal)
+    return _intermediate(current, goal)
 
 
 def overlap(published: PublishedVoters, confirming: RequiredStandbys) -> bool:
-    """The invariant for commits to come. The leader is the primary, so neither half names it. No voters promise nothing."""
-    voters, quorum = published
-    return not voters or len(voters | confirming.names) <= quorum + confirming.needed
+    """Returns whether the invariant holds for the commits to come.
+
+    The leader is the primary, so neither half names it. Without voters `/sync` promises nothing.
+    """
+    return not published.voters or len(published.voters | confirming.names) <= published.quorum + confirming.needed
 
 
-def may_publish(wanted: PublishedVoters, now: CurrentSync) -> bool:
-    """Whether `wanted` is safe, given what is in effect and what is proven."""
+def may_publish(wanted: PublishedVoters, current: CurrentSync) -> bool:
+    """Returns whether it is safe to publish `wanted`, given what is in effect and what is proven."""
     if not wanted.voters:
         return True
-    before = now.published
-    stricter = wanted.quorum >= before.quorum + len(wanted.voters - before.voters)
-    proven = len(wanted.voters - now.proven) <= wanted.quorum
-    return overlap(wanted, now.required) and (stricter or proven)
+    before = current.published
+    winner_could_win_before = wanted.quorum >= before.quorum + len(wanted.voters - before.voters)
+    enough_are_proven = len(wanted.voters - current.proven) <= wanted.quorum
+    return overlap(wanted, current.required) and (winner_could_win_before or enough_are_proven)
 
 
-def _publish_proven(now: CurrentSync, goal: Goal) -> PublishedVoters | None:
-    """The goal's names are in effect and not all proven: publishes the proven ones, if each may win alone."""
-    if goal.published.quorum == 0:
-        some = PublishedVoters(goal.published.voters & now.proven)
-        if some.voters and some != now.published and may_publish(some, now):
-            return some
-    return None
+def _publish_proven(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
+    """Publishes those of the goal's standbys that are proven already, if each of them may win alone."""
+    if goal.published.quorum != 0:
+        return None
+    proven = PublishedVoters(goal.published.voters & current.proven)
+    return proven if proven.voters and proven != current.published and may_publish(proven, current) else None
 
 
-def _drop_unwanted_voters(now: CurrentSync, goal: Goal) -> PublishedVoters | None:
+def _drop_unwanted_voters(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
     """Removes unwanted voters, and keeps the number of votes."""
-    kept = now.published.voters & goal.published.voters
-    fewer = PublishedVoters(kept, min(now.published.quorum, len(kept)))
-    return fewer if kept and fewer != now.published and may_publish(fewer, now) else None
+    kept = current.published.voters & goal.published.voters
+    fewer = PublishedVoters(kept, min(current.published.quorum, len(kept)))
+    return fewer if kept and fewer != current.published and may_publish(fewer, current) else None
 
 
-def _intermediate(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
-    """If neither half of the goal overlaps with the present state: more confirmations for a while, or fewer voters."""
-    published, wanted = now.published, goal.published
-    for others in (NONE, now.required.names & now.streaming, published.voters & now.streaming):
+def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
+    """Returns a step for the case that neither half of the goal overlaps with the present state.
+
+    Commits wait for more standbys for a while, if enough of them stream. Otherwise fewer voters are published.
+    """
+    published = current.published
+    wanted = goal.published
+    for others in (NONE, current.required.names & current.streaming, published.voters & current.streaming):
         names = wanted.voters | others
-        count = max(len(published.voters | names) - published.quorum, len(wanted.voters | names) - wanted.quorum, 1)
-        if count <= len(names & now.streaming):
-            more = RequiredStandbys(names, count)
-            return None if more == now.required else more
-    if fewer := _drop_unwanted_voters(now, goal):
-        return fewer
-    both = _with_replacements(now, goal)
-    if both is None:
+        needed = max(len(published.voters | names) - published.quorum, len(wanted.voters | names) - wanted.quorum, 1)
+        if needed <= len(names & current.streaming):
+            enforcing_both = RequiredStandbys(names, needed)
+            return None if enforcing_both == current.required else enforcing_both
+    if fewer_voters := _drop_unwanted_voters(current, goal):
+        return fewer_voters
+    with_replacements = _with_replacements(current, goal)
+    if with_replacements is None:
         return PublishedVoters()
-    return None if both == now.required else both
+    return None if with_replacements == current.required else with_replacements
 
 
-def _with_replacements(now: CurrentSync, goal: Goal) -> RequiredStandbys | None:
+def _with_replacements(current: CurrentSync, goal: Goal) -> RequiredStandbys | None:
     """Returns names under which the wanted standbys can be proven while the lost ones stay published, or None.
 
     No commit is confirmed under these names, so they are used only while none is confirmed under the present ones.
     """
-    commits_wait = len(now.required.names & now.streaming) < now.required.needed
-    if not (commits_wait and now.provable and goal.published.voters):
+    commits_wait = len(current.required.names & current.streaming) < current.required.needed
+    if not (commits_wait and current.provable and goal.published.voters):
         return None
-    names = now.published.voters | goal.published.voters
-    return RequiredStandbys(names, len(names) - min(now.published.quorum, goal.published.quorum))
+    names = current.published.voters | goal.published.voters
+    return RequiredStandbys(names, len(names) - min(current.published.quorum, goal.published.quorum))

@@ -1,4 +1,4 @@
-"""What a member writes into `/sync`, and waits for, before it is promoted. Pure.
+"""Decides what a member writes into `/sync`, and what it waits for, before it is promoted. Pure.
 
 Invariant: before the promotion's point of no return `/sync` names this member as leader, and PostgreSQL waits for the
 standbys that it lists. If the write is refused, the leader lock is released: what was read when it was acquired no longer
@@ -21,44 +21,45 @@ from pgctl.model.sync import SyncState, parse_sync_names
 
 
 def promotion_sync_state(view: ReadView) -> SyncState:
-    """`/sync` as it should be when this member is promoted."""
-    found = view.cluster.sync
-    voters = {*found.standbys, found.leader or ""} - {"", view.me}
-    keeps = view.settings.synchronous_mode_strict or sync_candidates.quorum_mode(view)
-    if not keeps or not found.lists(view.me):
+    """Returns `/sync` as it should be when this member is promoted."""
+    sync = view.cluster.sync
+    keeps_voters = view.settings.synchronous_mode_strict or sync_candidates.quorum_mode(view)
+    if not keeps_voters or not sync.lists(view.me):
         return SyncState(view.me)
-    known = frozenset(name for name in voters if name.lower() != view.me.lower())
-    return SyncState(view.me, tuple(sorted(known)), min(found.quorum, len(known)))
+    voters = {name for name in (*sync.standbys, sync.leader) if name and name.lower() != view.me.lower()}
+    return SyncState(view.me, tuple(sorted(voters)), min(sync.quorum, len(voters)))
 
 
 def sync_is_own(view: ReadView) -> bool:
-    """Whether `/sync` names this member as its leader, or synchronous replication is off."""
+    """Returns whether `/sync` names this member as its leader, or synchronous replication is off."""
     return not view.settings.synchronous or view.cluster.sync.leader == view.me
 
 
 def sync_state_enforced(view: ReadView) -> bool:
-    """Whether PostgreSQL waits for the standbys that `/sync` names; in strict mode it must always wait for one.
+    """Returns whether PostgreSQL waits for the standbys that `/sync` names. In strict mode it must always wait for one.
 
-    The names last written to its configuration count too: the server may be about to use them.
+    The names last written to its configuration count too, because the server may be about to use them.
     """
     if not view.settings.synchronous:
         return True
-    now = next_step.current_sync(view)
-    if not now.published.voters and not view.settings.synchronous_mode_strict:
+    current = next_step.current_sync(view)
+    if not current.published.voters and not view.settings.synchronous_mode_strict:
         return True
     written = view.memory.conf
     if written is None or written.sync_names is None:
         return False
     if parse_sync_names(written.sync_names) != parse_sync_names(view.server.sync_names):
         return False
-    waits = now.required.needed > 0 and view.recall(SyncEvidence).wal_mark is not None
-    return waits and planner.overlap(now.published, now.required)
+    commits_wait = current.required.needed > 0 and view.recall(SyncEvidence).wal_mark is not None
+    return commits_wait and planner.overlap(current.published, current.required)
 
 
 def enforcement_obstacle(view: View) -> str | None:
-    """Why PostgreSQL cannot be seen to wait for standbys soon; None if it can."""
-    evidence = view.recall(SyncEvidence)
+    """Returns why PostgreSQL will not soon be seen to wait for standbys, or None if it will."""
     if view.server.problem:
         return "PostgreSQL cannot be asked whether it waits for standbys"
-    seen = view.server.phase is Phase.STANDBY and evidence.names != "" and evidence.wal_mark is None
-    return "a checkpoint keeps PostgreSQL from waiting for standbys" if seen and not view.server.checkpointer_idle else None
+    evidence = view.recall(SyncEvidence)
+    awaits_checkpointer = view.server.phase is Phase.STANDBY and evidence.names != "" and evidence.wal_mark is None
+    if awaits_checkpointer and not view.server.checkpointer_idle:
+        return "a checkpoint keeps PostgreSQL from waiting for standbys"
+    return None

@@ -1,4 +1,4 @@
-"""How a standby is released from synchronous replication before it stops on purpose. Pure.
+"""Releases a standby from synchronous replication before it stops on purpose, so that no commit waits for it. Pure.
 
 Before a synchronous standby stops, it publishes the tag nosync, and waits until `/sync` no longer lists it. The change of
 its key wakes the leader, which answers at once. Without an answer the standby waits for two loop_wait at most,
@@ -19,44 +19,45 @@ from pgctl.primitives.units import Instant
 
 
 class ReleaseRequest(NamedTuple):
-    """Since when this standby has asked that commits no longer wait for it, so that it can stop."""
+    """This standby has asked since then that commits no longer wait for it, so that it can stop."""
 
     since: Instant | None = None
 
 
 def observe(view: View) -> ReleaseRequest:
-    """The request ends with the job that it was made for."""
+    """Remembers the request until the job ends for which it was made."""
     return ReleaseRequest() if view.ended is not None else view.recall(ReleaseRequest)
 
 
 def may_hold_up_commits(cluster: Cluster | None, settings: Settings, me: str) -> bool:
-    """Whether the leader's commits may wait for this standby, and the leader could release it."""
+    """Returns whether the leader's commits may wait for this standby, and the leader could release it."""
     if cluster is None or cluster.leader is None or not settings.synchronous:
         return False
-    listed = cluster.sync.leader == cluster.leader.name and cluster.sync.is_standby(me)
-    return listed and cluster.leader.name != me and not irreplaceable(cluster, me)
+    is_synchronous = cluster.sync.leader == cluster.leader.name and cluster.sync.is_standby(me)
+    return is_synchronous and cluster.leader.name != me and not irreplaceable(cluster, me)
 
 
 def irreplaceable(cluster: Cluster, me: str) -> bool:
-    """Whether the leader cannot release this standby: in strict mode it needs another one that streams from it."""
-    others = (each for each in cluster.members if each.name not in (me, cluster.leader_name))
-    replacements = (each for each in others if health.is_streaming(each) and not each.tags.nosync)
-    replaceable = any(each.tags.replicatefrom in (None, cluster.leader_name) for each in replacements)
-    return cluster.settings.synchronous_mode_strict and cluster.sync.leads(cluster.leader_name or "") and not replaceable
+    """Returns whether the leader cannot release this standby. In strict mode it needs another one that streams from it."""
+    if not cluster.settings.synchronous_mode_strict or not cluster.sync.leads(cluster.leader_name or ""):
+        return False
+    others = (member for member in cluster.members if member.name not in (me, cluster.leader_name))
+    replacements = (member for member in others if health.is_streaming(member) and not member.tags.nosync)
+    return not any(member.tags.replicatefrom in (None, cluster.leader_name) for member in replacements)
 
 
 def release_timeout(settings: Settings, *, backup: bool = False) -> float:
-    """Seconds to wait for the release."""
+    """Returns how many seconds a standby waits for its release. `backup` says that its data is a restored backup."""
     return 2 * (settings.ttl if backup else settings.loop_wait)
 
 
 def release_needed(view: View) -> bool:
-    """Whether commits may wait for this standby, and the leader still has time to release it."""
+    """Returns whether commits may wait for this standby, and the leader still has time to release it."""
     timeout = release_timeout(view.settings, backup=bool(view.server.to_recover))
-    waited = view.since(view.recall(ReleaseRequest).since) > timeout
-    return not waited and may_hold_up_commits(view.cluster, view.settings, view.me)
+    has_timed_out = view.since(view.recall(ReleaseRequest).since) > timeout
+    return not has_timed_out and may_hold_up_commits(view.cluster, view.settings, view.me)
 
 
 def release_tags(tags: Tags) -> Tags:
-    """The tags of a standby that asks to be released."""
+    """Returns the tags that a standby publishes to ask for its release."""
     return tags._replace(nosync=True, sync_priority=0, published={**tags.published, "nosync": True, "sync_priority": 0})

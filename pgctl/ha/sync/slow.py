@@ -1,4 +1,4 @@
-"""Which standbys take too long to confirm WAL, as with a failing disk. Pure.
+"""Finds the standbys that take too long to confirm WAL, as with a failing disk. Pure.
 
 Such a standby stays connected and answers its agent, and may lack only a few bytes. So the time counts: the leader notes a
 position that a standby has yet to confirm, and finds it slow if it still has not after `maximum_delay_on_syncnode`.
@@ -23,69 +23,96 @@ from pgctl.model.sync import parse_sync_names
 from pgctl.primitives.units import Instant, show_seconds
 
 REMEMBERED = 300.0
-"""Seconds for which a standby counts as slow afterwards. Without writes it cannot be seen to be."""
+"""A standby counts as slow for so many seconds afterwards, because without writes its slowness cannot be seen."""
 
 
-Awaited = Mapping[str, tuple[Lsn, Instant]]
-"""By member: a position that it has yet to reach, and since when."""
+class AwaitedPosition(NamedTuple):
+    """The leader has waited since then for a standby to reach this position."""
+
+    position: Lsn
+    since: Instant
+
+
+Awaited = Mapping[str, AwaitedPosition]
 
 
 class Confirmations(NamedTuple):
-    """By member: what it has not confirmed; when it was last found slow; and the next byte that it has not flushed."""
+    """This is what the leader remembers of its standbys' confirmations, by their names."""
 
     awaited: Awaited = MappingProxyType({})
+    """Each standby has yet to confirm this position."""
     slow_at: Mapping[str, Instant] = MappingProxyType({})
+    """Each standby was last found slow at this time."""
     unflushed: Awaited = MappingProxyType({})
+    """This is the next byte that each standby has to flush."""
     stalled: frozenset[str] = frozenset()
-    """They have flushed nothing for half a `ttl`. The other half is for noticing it, and releasing them."""
+    """These standbys have flushed nothing for half a `ttl`. The other half is for noticing it, and releasing them."""
 
 
 def observe(view: View) -> Confirmations:
-    server, last = view.server, view.recall(Confirmations)
+    """Returns the confirmations, updated by this cycle's probe of the primary."""
+    server = view.server
     if not view.settings.synchronous or server.phase is not Phase.PRIMARY or server.lsn is None:
         return Confirmations()
+    previous = view.recall(Confirmations)
     if server.problem:  # its positions are old: they make no standby slow or stalled, and clear none
-        return last._replace(awaited={}, unflushed={name: last.unflushed[name] for name in last.stalled})
-    flushed = {name: each.flush_lsn for name, each in evidence.streaming(view).items() if each.flush_lsn is not None}
-    unflushed = {
-        name: _awaited(view, last.unflushed.get(name), at, Lsn(at + 1)) for name, at in flushed.items() if at < server.lsn
-    }
-    stalled = frozenset(name for name, (_, at) in unflushed.items() if view.since(at) >= view.settings.ttl / 2)
+        return previous._replace(awaited={}, unflushed={name: previous.unflushed[name] for name in previous.stalled})
+    unflushed = _unflushed(view, previous.unflushed, server.lsn)
+    stalled = frozenset(name for name, byte in unflushed.items() if view.since(byte.since) >= view.settings.ttl / 2)
     if not view.settings.maximum_delay_on_syncnode:
         return Confirmations(unflushed=unflushed, stalled=stalled)
-    # A standby reports at once what it has replayed only if a commit waits for that.
-    reported = server.commits_wait or server.synchronous_commit != "remote_apply"
-    behind = {name: at for name, at in _confirmed(view).items() if reported and at < server.lsn}
-    awaited = {name: _awaited(view, last.awaited.get(name), at, server.lsn) for name, at in behind.items()}
-    slow_at = {name: at for name, at in last.slow_at.items() if view.since(at) < REMEMBERED}
-    return Confirmations(awaited, slow_at | dict.fromkeys(_overdue(view, awaited), view.now), unflushed, stalled)
+    awaited = _unconfirmed(view, previous.awaited, server.lsn)
+    slow_before = {name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < REMEMBERED}
+    slow_now = dict.fromkeys(_overdue(view, awaited), view.now)
+    return Confirmations(awaited, slow_before | slow_now, unflushed, stalled)
 
 
-def _awaited(view: View, last: tuple[Lsn, Instant] | None, reached: Lsn, then: Lsn) -> tuple[Lsn, Instant]:
-    return last if last is not None and reached < last[0] else (then, view.now)
+def _unflushed(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
+    """Returns the next byte to flush for each standby that is behind the primary."""
+    return {
+        name: _awaited(view, previous.get(name), sender.flush_lsn, Lsn(sender.flush_lsn + 1))
+        for name, sender in evidence.streaming(view).items()
+        if sender.flush_lsn is not None and sender.flush_lsn < wal_end
+    }
+
+
+def _unconfirmed(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
+    """Returns the position to confirm for each standby that is behind the primary."""
+    if view.server.synchronous_commit == "remote_apply" and not view.server.commits_wait:
+        return {}  # a standby reports at once what it has replayed only if a commit waits for that
+    behind = {name: position for name, position in _confirmed(view).items() if position < wal_end}
+    return {name: _awaited(view, previous.get(name), position, wal_end) for name, position in behind.items()}
+
+
+def _awaited(view: View, previous: AwaitedPosition | None, reached: Lsn, next_position: Lsn) -> AwaitedPosition:
+    """Keeps waiting for the previous position until the standby has reached it, and then waits for the next one."""
+    if previous is not None and reached < previous.position:
+        return previous
+    return AwaitedPosition(next_position, view.now)
 
 
 def _overdue(view: View, awaited: Awaited) -> frozenset[str]:
-    return frozenset(name for name, (_, at) in awaited.items() if view.since(at) >= view.settings.maximum_delay_on_syncnode)
+    allowed_delay = view.settings.maximum_delay_on_syncnode
+    return frozenset(name for name, position in awaited.items() if view.since(position.since) >= allowed_delay)
 
 
 def overdue(view: View) -> frozenset[str]:
-    """The members that are slow at this moment."""
+    """Returns the members that are slow at this moment."""
     return _overdue(view, view.recall(Confirmations).awaited)
 
 
 def standbys(view: View) -> frozenset[str]:
-    """The members that are slow, or were lately."""
+    """Returns the members that are slow, or were lately."""
     return frozenset(view.recall(Confirmations).slow_at)
 
 
 def stalled(view: View) -> frozenset[str]:
-    """The members that count as disconnected: they flush nothing, or their hosts are lost."""
+    """Returns the members that count as disconnected, because they flush nothing or their hosts are lost."""
     return view.recall(Confirmations).stalled | (host_loss.lost(view) & evidence.streaming(view).keys())
 
 
 def suspected(view: View, server: ServerState) -> bool:
-    """Whether commits wait at a later probe for standbys that have not confirmed what the primary had in this view."""
+    """Returns whether, at a later probe of the `server`, commits wait for standbys that still lack the WAL of this view."""
     if not server.commits_wait:
         return False
     later = replace(view, server=server)
@@ -94,7 +121,7 @@ def suspected(view: View, server: ServerState) -> bool:
 
 
 def problem(view: View) -> str | None:
-    """The leader's problem while its commits wait for slow standbys."""
+    """Returns the problem that the leader reports while its commits wait for slow standbys, or None."""
     if not view.server.commits_wait or not standbys(view):
         return None
     slow = _needed(view, standbys(view) & view.recall(Confirmations).awaited.keys())
@@ -105,14 +132,16 @@ def problem(view: View) -> str | None:
 
 
 def _needed(view: View, late: Set[str]) -> Set[str]:
-    """Those of `late` that commits wait for; none if the other standbys are enough."""
+    """Returns those of the `late` standbys that commits wait for, which is none if the other standbys are enough."""
     required = parse_sync_names(view.server.sync_names)
     listed = evidence.member_spellings(view, required.names) & _confirmed(view).keys()
     return frozenset() if len(listed - late) >= required.needed else listed & late
 
 
 def _confirmed(view: View) -> dict[str, Lsn]:
-    """By member. The last reading of the DCS tells members from other receivers of WAL."""
-    last = view.last_read
-    found = {name: evidence.position(view, sender) for name, sender in evidence.streaming(view).items()}
-    return {name: at for name, at in found.items() if at is not None and last is not None and last.member(name)}
+    """Returns the position that each member has confirmed. Other receivers of WAL, such as a backup, are left out."""
+    cluster = view.last_read
+    if cluster is None:
+        return {}
+    positions = {name: evidence.position(view, sender) for name, sender in evidence.streaming(view).items()}
+    return {name: position for name, position in positions.items() if position is not None and cluster.member(name)}
