@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, hazards, health, request_conflicts, sync_candidate
+from pgctl.model import election, hazards, health, request_conflicts, sync_candidate, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -169,7 +169,7 @@ def _stays_asynchronous(case: _Case) -> str | None:
         return None
     if case.patroni_leads:
         return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
-    why = sync_candidate.obstacle(case.cluster, member)
+    why = sync_eligibility.obstacle(case.cluster, member)
     return why and f"{member.name} cannot be made a synchronous standby: it {why}"
 
 

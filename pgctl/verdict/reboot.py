@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import hazards, health
+from pgctl.model import hazards, health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import State
 from pgctl.verdict import judge
@@ -40,7 +40,7 @@ def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
     """Whether strict mode would find no synchronous standby without these."""
     left = (reading.by_name[name] for name in _streaming(reading, cluster) - set(gone))
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    return strict and all(each.tags.nosync for each in left)
+    return strict and not any(sync_eligibility.may_be_synchronous(each) for each in left)
 
 
 def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:

@@ -16,7 +16,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import health
+from pgctl.model import health, sync_eligibility
 from pgctl.model.data_assessment import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
@@ -307,9 +307,10 @@ def replay_blocked(view: View) -> bool:
 def commits_need_replay(view: ReadView) -> bool:
     """PostgreSQL connects to a new primary only when it has replayed all WAL that it has."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
-    able = [each for each in view.cluster.members if health.is_streaming(each) and not each.tags.nosync]
+    able = [each for each in view.cluster.members if health.is_streaming(each) and sync_eligibility.may_be_synchronous(each)]
     streams = view.server.replication_state == "streaming"
-    return strict and not streams and not view.host.tags.nosync and all(each.name == view.me for each in able)
+    is_needed = sync_eligibility.may_be_synchronous(view.host) and all(each.name == view.me for each in able)
+    return strict and not streams and is_needed
 
 
 @fact("this standby must stop", "nothing asks this standby to stop")

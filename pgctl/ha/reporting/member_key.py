@@ -17,7 +17,7 @@ from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import holdups, replay, sync
+from pgctl.model import holdups, replay, sync_eligibility
 from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
 from pgctl.model.server import Phase
@@ -52,7 +52,7 @@ def problems(view: View) -> tuple[str, ...]:
     idle = view.server.running and not retries.not_begun
     failure = problem(view) if idle else retries.last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
-    bad_name = sync.name_error(view.me) if view.settings.synchronous and not view.host.tags.nosync else None
+    bad_name = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name = None if bad_name is None else f"its name {bad_name}; {hint}"
     found = (

@@ -10,7 +10,7 @@ from pgctl.ha.sync import evidence, host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import election, sync_candidate
+from pgctl.model import election, sync_candidate, sync_eligibility
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
@@ -96,7 +96,7 @@ def returning(view: ReadView, published: PublishedVoters) -> Names:
 
 
 def _runs_and_may_be_synchronous(member: Member) -> bool:
-    return member.state == State.RUNNING and not member.tags.nosync
+    return member.state == State.RUNNING and sync_eligibility.may_be_synchronous(member)
 
 
 def never_empty(names: RequiredStandbys) -> RequiredStandbys:

@@ -12,7 +12,7 @@ from pgctl.cli.operations import leader_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.session import Login
-from pgctl.model import forecast, health
+from pgctl.model import forecast, health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
@@ -90,7 +90,8 @@ def _blockers(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
 
 def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
     """Blocks a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
-    able = [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nosync]
+    standbys = (each for each in cluster.members if each.name != cluster.leader_name)
+    able = [each for each in standbys if sync_eligibility.may_be_synchronous(each)]
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or len(able) != 1 or able[0] not in waiting:
         return ()

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
-from pgctl.model import health
+from pgctl.model import health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 
@@ -42,6 +42,7 @@ def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str | None:
     In strict mode commits wait for a synchronous standby. `copies`: the members that have a clone before the handover.
     """
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    if not strict or any(member.name in copies and not member.tags.nosync for member in cluster.members):
+    cloned = (member for member in cluster.members if member.name in copies)
+    if not strict or any(sync_eligibility.may_be_synchronous(member) for member in cloned):
         return None
     return "with synchronous_mode_strict writes would wait until a standby is cloned again"
