@@ -91,3 +91,12 @@ def postmaster(data_dir: str) -> Process | None:
     except (OSError, ValueError):
         return None
     return identify(pid)
+
+
+def accepts_connections(data_dir: str) -> bool:
+    """Whether a postmaster runs on this data directory, and its lock file says that it has finished starting."""
+    try:
+        running = postmaster(data_dir) is not None
+        return running and Path(data_dir, "postmaster.pid").read_text(encoding="utf-8").split("\n")[7].strip() == "ready"
+    except (OSError, IndexError):
+        return False

@@ -95,6 +95,8 @@ class Cluster:
         self.store: subprocess.Popen[bytes] | None = None
         self._store: Store | None = None
         self._state: ClusterStore | None = None
+        self._killed: set[str] = set()
+        """The members whose server was killed, and has not been seen to accept connections since."""
 
     # --- life ---------------------------------------------------------------------------------------------
 
@@ -211,6 +213,7 @@ class Cluster:
 
     def kill_server(self, name: str) -> None:
         """kill -9 to the postmaster; its children notice and end."""
+        self._killed.add(name)
         server = self.server(name)
         if server is not None:
             process.send(server, signal.SIGKILL)
@@ -327,10 +330,15 @@ class Cluster:
             if time.monotonic() - begun > timeout:
                 raise AssertionError(f"after {timeout:.0f} s still not so: {what}\n{self.last_words()}")
             # A probe that starts a process must leave the processors to what it waits for.
-            pause = max(time.monotonic() - asked, 0.02)
-            if self.head_start:  # no benchmark, so a long wait may end a little late
-                pause = max(pause, min((asked - begun) / 40, 0.1))
-            time.sleep(min(pause, 0.5))
+            probe_took = time.monotonic() - asked
+            time.sleep(max(min(probe_took, 0.5), self.pause_after(asked - begun, 0.02)))
+
+    def pause_after(self, waited: float, shortest: float) -> float:
+        """Returns how long to pause before the next try, after trying for `waited` seconds.
+
+        Each try costs processor time, which other tests lack. So a long wait may end a little late, except in a benchmark.
+        """
+        return max(shortest, min(waited / 8, 0.25)) if self.head_start else shortest
 
     def wait_healthy(self, timeout: float = PATIENCE, names: Iterable[str] | None = None) -> None:
         """Waits for one running primary and everyone else (or `names`) streaming from it on its timeline."""
@@ -338,7 +346,24 @@ class Cluster:
         self.wait(HEALTHY, lambda: self._healthy(wanted), timeout)
 
     def _healthy(self, wanted: frozenset[str]) -> bool:
+        # Until its agent has noticed the crash, the DCS shows a killed server as running.
+        self._killed = {name for name in self._killed if not self._accepts_connections(name)}
+        if self._killed & wanted:
+            return False
         return (state := self.read()) is not None and health.complete(state, wanted)
+
+    def _accepts_connections(self, name: str) -> bool:
+        return process.accepts_connections(self.plan.data_dir(self.plan.node(name)))
+
+    def wait_published(self, *names: str) -> None:
+        """Waits until these members have published what their servers did after this call. A client must be writing."""
+        ((written,),) = self.query(self.wait_leader(), "SELECT pg_current_wal_lsn()")
+
+        def is_current(name: str) -> bool:
+            member = self.member(name)
+            return member is not None and (member.xlog_location or 0) > lsns.parse(written)
+
+        self.wait(f"the DCS shows a position after {written}", lambda: all(map(is_current, names)))
 
     def wait_settled(self) -> None:
         """Waits until every agent shows all standbys as streaming and near the primary's position.

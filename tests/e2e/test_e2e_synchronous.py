@@ -56,6 +56,9 @@ def survives(cluster: Cluster, count: int) -> None:
             harm(standbys(cluster)[0])
             writer.wait_more(20)
             cluster.wait_healthy()
+            # In quorum mode the other standby keeps the writes going, so they do not show that the leader has noticed.
+            cluster.wait_published(*cluster.replicas())
+            cluster.wait_published(cluster.wait_leader())
             cluster.wait("as many are synchronous again", synchronous(cluster, count))
             log.info("%s: %.0f ms without a write", what, writer.gap(since) * 1000)
         done = cluster.pgctl("switchover", "--candidate", standbys(cluster)[0], "--force")
@@ -153,6 +156,7 @@ def test_names_set_by_hand_are_taken_back(build: Build) -> None:
 
 
 @pytest.mark.expiry
+@pytest.mark.slow
 def test_strict_mode_waits_for_a_frozen_standby(build: Build) -> None:
     cluster = build(nodes=2, settings={"synchronous_mode": "on", "synchronous_mode_strict": True}).start()
     cluster.wait("a synchronous standby is published", synchronous(cluster, 1))

@@ -66,16 +66,18 @@ class Writer:
 
     def _work(self) -> None:
         member, session = "", None
+        last_write = time.monotonic()
         while not self._stop.is_set():
             if session is None:
                 member, session = self._find()
                 if session is None:
-                    self._stop.wait(PERIOD)
+                    self._stop.wait(self._cluster.pause_after(time.monotonic() - last_write, PERIOD))
                     continue
             if not self._write(member, session):
                 session.close()
                 session = None
                 continue
+            last_write = time.monotonic()
             self._stop.wait(PERIOD)
         if session is not None:
             session.close()
