@@ -78,9 +78,12 @@ def pytest_timeout_set_timer(settings):
     return done
 
 
-def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Tests with servers wait much of the time, so two processors bear four workers, or six where those tests prevail."""
-    return (os.cpu_count() or 1) + (4 if config.option.all or config.option.slow else 2)
+def pytest_xdist_auto_num_workers() -> int:
+    """Tests with servers wait much of the time, so two processors bear four workers.
+
+    More would be slower: a cluster costs processor time while it waits for its turn, too.
+    """
+    return (os.cpu_count() or 1) + 2
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,6 +1,7 @@
 """Three members that poll each other every five seconds, in virtual time: which alerts they send."""
 
 import json
+from functools import cache
 
 from pgctl.model.events import Event, Refused
 from pgctl.primitives.errors import StoreUnreachable
@@ -21,17 +22,21 @@ class Members:
 
     def live(self, seconds, cluster, *, lost="", refused="", without_dcs="", at_once=False):
         """Returns (member, kind) of the alerts that were delivered. With `at_once` all ask before any has judged."""
+
+        @cache  # the same answers come again and again, and making them takes longer than judging them
+        def reading_of(published, has_dcs):
+            own = json.loads(published)
+            if has_dcs:
+                return read(cluster, lost=lost, own=own)
+            return read(None, seen=cluster, lost=lost, own=own, last=cluster, store_error=StoreUnreachable("no etcd"))
+
         sent = []
         for _ in range(seconds // 5):
             self.now += 5
             asked = dict(self.states) if at_once else self.states
             for name in (each for each in "cab" if each not in lost):
-                own = {each: {"alerts": json.loads(json.dumps(alerts.to_mapping(state)))} for each, state in asked.items()}
-                reading = read(cluster, lost=lost, own=own)
-                if name in without_dcs:
-                    reading = read(
-                        None, seen=cluster, lost=lost, own=own, last=cluster, store_error=StoreUnreachable("no etcd")
-                    )
+                published = json.dumps({each: {"alerts": alerts.to_mapping(state)} for each, state in asked.items()})
+                reading = reading_of(published, name not in without_dcs)
                 state, alert = alerts.step(self.states[name], name, reading, self.now)
                 if alert is not None and name in refused:
                     state = alerts.failed(state, "the webhook answered 500", self.now)
