@@ -39,7 +39,7 @@ def pair_with_newer_rows(build, place):
     return cluster, former, standby
 
 
-@pytest.mark.parametrize("within_lease", [False, True])
+@pytest.mark.parametrize("within_lease", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, within_lease):
     """All agents were stopped, and its own starts first; or the leader's host was lost, and is back within its lease."""
     place = tmp_path / "archive"
@@ -95,6 +95,7 @@ def test_a_backup_whose_wal_is_missing_lets_another_member_lead(build, tmp_path)
     assert "backup.25" in cluster.log(standby)
 
 
+@pytest.mark.slow
 def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(build, tmp_path):
     """A backup is restored on the leader's host, and the synchronous standby's host is replaced."""
     place = tmp_path / "archive"

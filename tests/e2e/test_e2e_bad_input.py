@@ -284,6 +284,7 @@ def test_the_settings_outlive_the_store(build: Build) -> None:
 
 @pytest.mark.store("etcd3")
 @pytest.mark.expiry
+@pytest.mark.slow
 def test_a_store_that_is_down_stops_the_writing_and_its_return_heals_all(cluster: Cluster) -> None:
     """Without the store nobody may write for longer than the lease; when it is back, so is the cluster."""
     assert cluster.store is not None

@@ -258,7 +258,13 @@ LOSSES = {
 }
 
 
-@pytest.mark.parametrize("lose", LOSSES.values(), ids=LOSSES)
+@pytest.mark.parametrize(
+    "lose",
+    [
+        pytest.param(lose, id=name, marks=[] if name in ("replaced", "removed") else [pytest.mark.slow])
+        for name, lose in LOSSES.items()
+    ],
+)
 def test_a_primary_that_runs_on_without_its_data_is_stopped_before_another_leads(build, lose):
     cluster = build(nodes=2, settings=NO_RESTART).start()
     leader = cluster.wait_leader()

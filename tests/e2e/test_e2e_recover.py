@@ -169,6 +169,7 @@ def test_a_second_recovery_follows_the_timeline_that_served_then(archived):
     assert "of timeline 2, which served then" in found.stdout
 
 
+@pytest.mark.slow
 def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
     cluster = build(nodes=1, settings=archive.settings(tmp_path / "archive")).start()
     (name,) = cluster.names

@@ -54,6 +54,7 @@ def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lea
     cluster.wait_healthy()
 
 
+@pytest.mark.slow
 def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build: Build) -> None:
     cluster = build(nodes=2, settings={"ttl": 300, "retry_timeout": 120})
     leader, standby = cluster.names
@@ -76,6 +77,7 @@ def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build
         assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)], cluster.last_words()
 
 
+@pytest.mark.slow
 def test_so_does_one_that_started_its_server_while_the_store_was_away(build: Build) -> None:
     cluster = build(nodes=2, settings={"ttl": 120}).start()
     leader = cluster.wait_leader()
@@ -95,6 +97,7 @@ def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Bu
     cluster.wait_healthy()
 
 
+@pytest.mark.slow
 def test_it_also_waits_for_one_that_may_not_be_promoted_and_cannot_send_its_wal_yet(build: Build) -> None:
     cluster, leader, standby = waiting_alone(build)
     edit(cluster.plan, standby, lambda file: file.update(tags={"nofailover": True, "nostream": True}))
@@ -106,6 +109,7 @@ def test_it_also_waits_for_one_that_may_not_be_promoted_and_cannot_send_its_wal_
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_back_within_its_lease_fetches_from_one_that_may_not_be_promoted(build: Build) -> None:
     cluster = build(nodes=2, settings={"synchronous_mode": "on", "ttl": 30}).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
@@ -123,7 +127,7 @@ def test_a_failover_ends_the_wait(build: Build) -> None:
     assert cluster.wait_leader() == leader
 
 
-@pytest.mark.parametrize("snapshot", ["before", "after"])
+@pytest.mark.parametrize("snapshot", ["before", pytest.param("after", marks=pytest.mark.slow)])
 def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: Build, snapshot: str) -> None:
     """The snapshot is from before or after the promotion. `/history` still names the former leader."""
     cluster = build(nodes=2, settings={"ttl": 60}).start()

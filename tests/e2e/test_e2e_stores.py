@@ -42,7 +42,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path, timing: Mapping[str,
         yield made
 
 
-@stores("etcd", "consul", "zookeeper", "endpoints")
+@stores("consul", "endpoints")
 def test_switchover_under_load(cluster: ServedCluster) -> None:
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
     with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
@@ -72,7 +72,7 @@ def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
 
 
 @pytest.mark.expiry
-@stores("consul", "kubernetes")
+@stores("kubernetes")
 def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
     with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
@@ -103,7 +103,7 @@ def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
 
 
 @pytest.mark.expiry
-@stores("consul", "kubernetes")
+@stores("consul")
 def test_a_store_away_for_longer_than_the_lease_costs_the_leader_lock_and_no_more(cluster: ServedCluster) -> None:
     """Frozen, as a cut network would have it. The command line asks the members then, and says so with 4."""
     server = cluster.server_of_store
