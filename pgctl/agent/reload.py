@@ -17,7 +17,7 @@ RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
 
 def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, tuple[str, ...]]:
     """Returns `fresh` with the values of `last` for all that needs a restart, and the names of those that differ."""
-    agent = last.agent._replace(tags=fresh.agent.tags)
+    agent = last.agent._replace(tags=fresh.agent.tags, site=fresh.agent.site)
     postgres = replace(fresh.postgres, data_dir=last.postgres.data_dir, config_dir=last.postgres.config_dir)
     differing = {"name, scope or run_dir": agent != fresh.agent, "data_dir or config_dir": postgres != fresh.postgres}
     kept = fresh._replace(agent=agent, postgres=postgres)

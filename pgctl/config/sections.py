@@ -179,6 +179,7 @@ class AgentSection(NamedTuple):
     scope: str
     run_dir: str = ""
     tags: Tags = Tags()
+    site: str | None = None
 
 
 class Configuration(NamedTuple):

@@ -24,7 +24,14 @@ class FailoverRequest(NamedTuple):
     """A switchover may go to a member on which logical slots are not ready."""
     allow_hazard: bool = False
     """A switchover may go to a member that publishes a hazard."""
+    site: str | None = None
+    """A switchover without a candidate goes to this site. The leader names a candidate there when the request is due."""
 
     @property
     def switchover(self) -> bool:
         return bool(self.leader)
+
+    @property
+    def destination(self) -> str | None:
+        """This is the candidate's name, or "site NAME", or None if any standby will do."""
+        return self.candidate or (f"site {self.site}" if self.site else None)

@@ -195,6 +195,8 @@ class Member(NamedTuple):
     """On a leader: the values that it uses instead of unusable stored settings. The other members use the same."""
     fast_failover_on: str = ""
     """While `fast_failover` is set: the kind of its DCS. Only an agent that knows fast failover says so."""
+    site: str | None = None
+    """The member is in this rack, room or availability zone."""
 
 
 def slot_name(member: str) -> str:

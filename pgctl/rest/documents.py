@@ -32,7 +32,7 @@ def scheduled_switchover(reading: Cluster) -> dict[str, object]:
     request = reading.failover_request
     if request is None or request.scheduled_at is None:
         return {}
-    switchover = {"at": request.scheduled_at.isoformat(), "from": request.leader, "to": request.candidate}
+    switchover = {"at": request.scheduled_at.isoformat(), "from": request.leader, "to": request.destination}
     return {"scheduled_switchover": {key: value for key, value in switchover.items() if value}}
 
 
@@ -58,7 +58,7 @@ def _member(reading: Cluster, member: Member) -> dict[str, object]:
     if place is not None:
         document |= {"host": place[0], "port": place[1]}
     stored = member_document.to_mapping(member)
-    copied = ("timeline", "pending_restart", "pending_restart_reason", "scheduled_restart", "tags")
+    copied = ("site", "timeline", "pending_restart", "pending_restart_reason", "scheduled_restart", "tags")
     document |= {key: stored[key] for key in copied if key in stored}
     if member.name != reading.leader_name:
         optime = reading.status.optime

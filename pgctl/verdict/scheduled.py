@@ -11,7 +11,7 @@ from pgctl.verdict.reading import Fact, Reading
 
 def _describe(request: FailoverRequest) -> str:
     kind = f"a switchover from {request.leader}" if request.switchover else "a requested failover"
-    return f"{kind} to {request.candidate or 'the best standby'}"
+    return f"{kind} to {request.destination or 'the best standby'}"
 
 
 def _scheduled(reading: Reading) -> str | None:
