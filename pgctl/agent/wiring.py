@@ -119,6 +119,7 @@ class Agent:
             self._long_commands.begin,
             lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
             extensions.commands,
+            lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.needs_restart, patch)),
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)

@@ -23,7 +23,8 @@ from pgctl.config.sections import (
 from pgctl.model import addresses, settings
 from pgctl.model.documents import tags
 from pgctl.model.sync import PLACEHOLDER
-from pgctl.primitives.units import parse_seconds
+from pgctl.model.values import postgresql_section
+from pgctl.primitives.units import parse_duration
 
 _WATCHDOG = {
     **dict.fromkeys(("", "automatic", "auto"), "automatic"),
@@ -164,6 +165,10 @@ def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str)
     written = reader.section("tags")
     for sentence in tags.contradictions(written):
         reader.report("tags", sentence, error=False)
+    for tag, why in tags.unreadable(written):
+        reader.report(f"tags.{tag}", why, error=False)
+    for key, why in postgresql_section.unreadable_values(reader.section("postgresql")):
+        reader.report(f"postgresql.{key}", why, error=False)  # earlier releases started with such a file
     run_dir = run_dir_of(reader.text("pgctl.run_dir"), data_dir)
     if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
         reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
@@ -318,7 +323,7 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     if word not in _WATCHDOG:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{word}": off is used', error=False)
     place = "watchdog.safety_margin"
-    margin = None if reader.raw(place) in (None, "") else reader.number(place, 5, -1, parse_seconds)
+    margin = None if reader.raw(place) in (None, "") else reader.number(place, 5, -1, parse_duration)
     return _written(reader, "watchdog", WatchdogSection)(mode=_WATCHDOG.get(word, "off"), safety_margin=margin)
 
 

@@ -3,7 +3,7 @@
 - Nesting is limited, because some builds of libyaml have no limit and would overflow the stack.
 - Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
 - A repeated key is reported. PyYAML would silently drop the first value.
-- A value that YAML 1.1 changes can be found: it reads 01234 as 668, and 2:30 as 150.
+- YAML 1.1 reads 01234 as 668, 2:30 as 150, and 1.10 as 1.1. Such values can be found, or be loaded with their text.
 """
 
 import re
@@ -51,6 +51,24 @@ class Retyped(NamedTuple):
         return f"is not read as it is written in line {self.line} of {source}: YAML converts it, unless it is in quotes"
 
 
+class Converted(NamedTuple):
+    """An unquoted value that YAML reads as a number, a boolean or null, with the text that was typed."""
+
+    typed: str
+    value: object
+
+
+def _with_text(loader: Any, node: Any) -> Converted:
+    return Converted(node.value, yaml.SafeLoader.yaml_constructors[node.tag](loader, node))
+
+
+_TEXT_LOADER: Any = type("TextLoader", (_LOADER,), {})
+for _tag in ("bool", "int", "float", "null"):
+    _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", _with_text)
+for _tag in ("timestamp", "value", "merge"):  # a date, `=` and `<<`, which no setting has other than as text
+    _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", yaml.SafeLoader.construct_yaml_str)
+
+
 class _Refused(ValueError):
     """Has the attributes of PyYAML's errors: a problem, and the mark where it is."""
 
@@ -59,11 +77,13 @@ class _Refused(ValueError):
         self.problem, self.problem_mark = problem, mark
 
 
-def load(text: str, repeated: list[Repeated] | None = None) -> Any:
+def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool = False) -> Any:
     """Parses the text. Raises ValueError with the line and the column.
 
-    Of a repeated key the last value wins, as in Patroni. Each repetition is added to `repeated`.
+    Of a repeated key the last value wins, as in Patroni. Each repetition is added to `repeated`. With `keep_text`, each key
+    and value that YAML does not read as text is a `Converted`, so that the caller can decide what was meant.
     """
+    loader = _TEXT_LOADER if keep_text else _LOADER
     try:
         _check_depth(text)
         node = yaml.compose(text, _LOADER)
@@ -73,8 +93,8 @@ def load(text: str, repeated: list[Repeated] | None = None) -> Any:
             raise _Refused(f"its aliases stand for more than {_LARGEST} letters")
         found = list(_repeated(node, "", set()))  # first, because constructing a node expands its `<<`
         if repeated is not None:
-            repeated += [each._replace(dropped=_LOADER("").construct_document(each.dropped)) for each in found]
-        return _LOADER("").construct_document(node)
+            repeated += [each._replace(dropped=loader("").construct_document(each.dropped)) for each in found]
+        return loader("").construct_document(node)
     except (yaml.YAMLError, ValueError) as error:
         raise ValueError(text_files.explain_yaml(error, text)) from error
     except RecursionError as error:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pgctl.model.member import nothing
-from pgctl.model.values import plain_values, postgresql_section
+from pgctl.model.values import json_values, parameter_durations, plain_values, postgresql_section
 from pgctl.model.values.merge import merge_patch as merge_patch
 from pgctl.model.values.proxy import Proxy
 from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
@@ -270,17 +270,33 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
 def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     """The document with bare numbers for sizes and durations with a unit, so that every member reads the same.
 
-    `10MB` becomes 10485760, and `5min` 300. An unreadable value stays, and `errors` reports it.
+    `10MB` becomes 10485760, and `5m` 300. A duration for PostgreSQL gets one of its units instead, so `5m` becomes `5min`.
+    An unreadable value stays, and `errors` reports it.
     """
     rows = {name: row for row in TABLE for name in (row.name, *row.older)}
-    return {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
+    plain = {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
+    if isinstance(remote := plain.get("standby_cluster"), Mapping):
+        plain["standby_cluster"] = parameter_durations.in_server_units(remote)
+    if isinstance(section := plain.get("postgresql"), Mapping):
+        plain["postgresql"] = {key: _plain_in_section(key, value) for key, value in section.items()}
+    return plain
+
+
+def _plain_in_section(key: str, value: object) -> object:
+    """Does what `plain_numbers` does for one key of the section `postgresql`."""
+    if key in postgresql_section.PARAMETERS and isinstance(value, Mapping):
+        return parameter_durations.in_server_units(value)
+    return plain_number(Kind.SECONDS, value) if key == "pg_ctl_timeout" else value
 
 
 def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
     """A sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
     rejected = (f"{name} {why}" for name, why in _take(document)[1] if BY_NAME[name].kind in _SINGLE)
-    return tuple(dict.fromkeys((*(f"{place} {why}" for place, why in plain_values.errors(document)), *rejected)))
+    odd = (f"{place} {why}" for place, why in plain_values.errors(document))
+    section = json_values.fields(document.get("postgresql"))
+    unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))
+    return tuple(dict.fromkeys((*odd, *rejected, *unreadable)))
 
 
 def _nearest(row: Setting, document: Mapping[str, object]) -> object:

@@ -12,7 +12,7 @@ from pgctl.model.values import json_values, managed_parameters
 from pgctl.model.values import poolers as pooler_list
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.postgresql_section import IGNORED_IN_DCS, KEYS, ROLES, replica_methods
-from pgctl.primitives.units import Seconds, parse_bool, parse_seconds
+from pgctl.primitives.units import Seconds, parse_bool, parse_duration
 
 _DEFAULT_TIMEOUT = Seconds(60.0)
 _NEED_A_VALUE = """
@@ -161,7 +161,7 @@ def _mapping(section: Mapping[str, object], key: str) -> Mapping[str, object]:
 
 def _seconds(value: object) -> Seconds:
     try:
-        return parse_seconds(str(value)) or _DEFAULT_TIMEOUT
+        return parse_duration(str(value)) or _DEFAULT_TIMEOUT
     except ValueError:
         return _DEFAULT_TIMEOUT
 

@@ -5,6 +5,7 @@ Knows no setting: bounds and defaults live in `model.settings`.
 
 import math
 import re
+from collections.abc import Sequence
 from typing import NewType
 
 Seconds = NewType("Seconds", float)
@@ -169,6 +170,11 @@ def show_bytes(size: int) -> str:
 def show_count(number: int, what: str) -> str:
     """`no slots`, `1 slot`, `2 slots`."""
     return f"{number or 'no'} {what}{'' if number == 1 else 's'}"
+
+
+def show_list(names: Sequence[str]) -> str:
+    """Joins names for a sentence: `a`, `a and b`, `a, b and c`."""
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
 
 
 def show_span(seconds: float) -> str:

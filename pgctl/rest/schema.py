@@ -98,6 +98,17 @@ def read_rejected(text: str) -> tuple[RejectedParameter, ...] | None:
     return rejected_parameters(found) if isinstance(found, list) else None
 
 
+def write_needs_restart(names: Iterable[str] | None) -> dict[str, object]:
+    """Returns the part of the answer to `POST /config` that names the parameters for which the server must restart."""
+    return {"needs_restart": None if names is None else list(names)}
+
+
+def read_needs_restart(text: str) -> tuple[str, ...] | None:
+    """Reverses `write_needs_restart`. Returns None if the member does not know, or runs Patroni or an earlier release."""
+    names = json_values.fields(json_values.load(text)).get("needs_restart")
+    return json_values.texts(names) if isinstance(names, list) else None
+
+
 def rejected_parameters(found: object) -> tuple[RejectedParameter, ...]:
     return tuple(json_values.record(RejectedParameter, row) for row in json_values.rows(found))
 

@@ -104,7 +104,7 @@ YAML = st.lists(
 @example("a: &a [*a]")
 def test_yaml_is_a_value_with_an_end_or_refused(text: str) -> None:
     try:
-        value = edit_config.parse(text, "the text")
+        value = edit_config.assign({}, f"x={text}")
     except ConfigError as refused:
         assert refused.detail
         return

@@ -18,6 +18,8 @@ log = logging.getLogger(__name__)
 
 AskServer = Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]]
 """Returns the parameters of a `postgresql` section that the local server rejects. Raises ServerError."""
+AskForRestart = Callable[[Mapping[str, object]], tuple[str, ...] | None]
+"""Returns the parameters in a patch of that section that need a restart, or None if that is unknown. Raises ServerError."""
 
 _NEEDS_AN_ACCOUNT = (
     f"can run programs, read files or open the server to others, and {schema.ASKS_NO_LOGIN}. "
@@ -61,18 +63,27 @@ def change(
     return answer, ConfigRequest(wanted, command.requested_by)
 
 
-def check(command: Command, ask: AskServer) -> Reply:
-    """The settings that the server here would reject. Stores nothing. Raises ServerError."""
+def check(command: Command, ask: AskServer, needs_restart: AskForRestart) -> Reply:
+    """Answers which settings the server here would reject, and which need its restart. Stores nothing.
+
+    Raises ServerError.
+    """
     if not command.may_name_programs and (named := program_settings.includes(command.body)):
         return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
-    rules = postgresql_section.changed_rules({}, json_values.fields(command.body.get("postgresql")))
-    found = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
-    return Reply(200, json_values.dump(schema.write_rejected(found)), JSON)
+    section = json_values.fields(settings.plain_numbers(command.body).get("postgresql"))
+    rules = postgresql_section.changed_rules({}, section)
+    rejected = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
+    try:
+        waiting = needs_restart(section)
+    except ServerError as error:
+        log.warning("could not ask the server which parameters need a restart: %s", error)
+        waiting = None
+    return Reply(200, json_values.dump(schema.write_rejected(rejected) | schema.write_needs_restart(waiting)), JSON)
 
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
     """The changed parameters that the local server rejects. Raises ServerError."""
-    sections = [json_values.mapping(document.get("postgresql")) or {} for document in (before, after)]
+    sections = [json_values.fields(settings.plain_numbers(document).get("postgresql")) for document in (before, after)]
     changed = postgresql_section.changed_parameters(*sections)
     return ask(changed) if changed else ()
 

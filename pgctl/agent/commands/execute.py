@@ -64,6 +64,7 @@ class CommandExecutor:
         begin_long: Callable[[Command], Reply | None],
         check_set_aside: Callable[[], object] = lambda: None,
         more: Mapping[str, Act] | None = None,
+        needs_restart: settings_command.AskForRestart = lambda _: None,
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
@@ -75,6 +76,7 @@ class CommandExecutor:
         self.name = services.name
         self._reload = reload
         self._rejected_parameters = rejected_parameters
+        self._needs_restart = needs_restart
         self._begin_long = begin_long
         self.check_set_aside = check_set_aside
         self._until = Instant(0)
@@ -139,7 +141,7 @@ class CommandExecutor:
         return reply
 
     def check_settings(self, command: Command, view: View) -> Reply:
-        return settings_command.check(command, self._rejected_parameters)
+        return settings_command.check(command, self._rejected_parameters, self._needs_restart)
 
     def pause(self, command: Command, view: View) -> Reply:
         reply = self.change_settings(replace(command, method="PATCH"), view)

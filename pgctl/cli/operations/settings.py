@@ -1,16 +1,28 @@
 """Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
+from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import RequestOutcome
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.rest import schema
+
+Restarts = Mapping[str, tuple[str, ...] | None]
+"""For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
+
+
+class ParameterCheck(NamedTuple):
+    """What the members say about a change of parameters. `rejected` has a sentence for each value that a server rejects."""
+
+    rejected: tuple[str, ...]
+    restarts: Restarts
 
 
 def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], action: str) -> str:
@@ -29,15 +41,24 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     return ""
 
 
-def rejected_parameters(
+def check_parameters(
     context: CommandContext, cluster: Cluster, stored: Mapping[str, object], changed: Mapping[str, object]
-) -> tuple[str, ...]:
-    """Returns a sentence for each changed parameter that a member's server would reject. Warns if no agent checks them."""
+) -> ParameterCheck:
+    """Asks all members what the changed parameters would do to their servers. Warns if no agent checks the new values."""
     sections = [json_values.fields(document.get("postgresql")) for document in (stored, changed)]
-    parameters = postgresql_section.changed_parameters(*sections) | postgresql_section.changed_rules(*sections)
-    if not parameters:
-        return ()
-    results = member_operations.send(context, cluster.members, "POST", schema.CONFIG, {"postgresql": parameters}, 5.0)
+    new_values = postgresql_section.changed_parameters(*sections) | postgresql_section.changed_rules(*sections)
+    parameters = postgresql_section.parameter_patch(*sections)
+    if not new_values and not parameters:
+        return ParameterCheck((), {})
+    body = {"postgresql": new_values | parameters}
+    results = member_operations.send(context, cluster.members, "POST", schema.CONFIG, body, 5.0)
+    answers = {result.member: schema.read_needs_restart(result.body) for result in results}
+    restarts = {name: answers.get(name) for name in sorted(target.registered(cluster))} if parameters else {}
+    return ParameterCheck(_rejections(context, results) if new_values else (), restarts)
+
+
+def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
+    """Returns a sentence for each parameter that a member's server would reject. Warns if no agent has checked them."""
     members_of: dict[RejectedParameter, list[str]] = {}
     answers = 0
     for result in results:

@@ -1,6 +1,6 @@
 """Interprets a member's tags. Reads no file."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from pgctl.model.member import Tags
 from pgctl.model.values import json_values
@@ -38,6 +38,20 @@ def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
     found = read(written)
     in_vain = found.preferred_leader and found.nofailover
     return (*twins, "preferred_leader has no effect on a member that is never promoted") if in_vain else twins
+
+
+def unreadable(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yields (tag, what is wrong) for each flag that is no boolean, and for each priority that is no number."""
+    for tag in _FLAGS:
+        value = written.get(tag)
+        if value not in (None, "") and parse_bool(value) is None:
+            yield tag, f'must be true or false, and "{value}" counts as {str(_flag(value)).lower()}'
+    for tag in _TWINS.values():
+        value = written.get(tag)
+        try:
+            parse_int(1 if value is None else value)
+        except (ValueError, OverflowError):
+            yield tag, f'must be a number, and "{value}" counts as 1'
 
 
 def _flag(value: object) -> bool:

@@ -4,11 +4,12 @@ It is for checking what a person wrote; `postgresql.options` reads the values.
 """
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from pgctl.model.values import hba_lines, managed_parameters, parameter_names, poolers
+from pgctl.model.values import hba_lines, json_values, managed_parameters, parameter_names, poolers
 from pgctl.primitives import spelling
+from pgctl.primitives.units import parse_bool, parse_duration
 
 SHAPES: dict[str, tuple[type, ...]] = {
     "text": (str, int, float),
@@ -95,6 +96,7 @@ IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == "L")
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
 """The keys that hold server parameters."""
 
+_METHOD_FLAGS = ("no_leader", "no_params", "keep_data")
 _HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
 _HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
 _HBA_ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
@@ -122,6 +124,17 @@ def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]
     return {key: section for key, section in changed.items() if section}
 
 
+def parameter_patch(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """Returns a section with the server parameters that `after` adds or changes, and with null for those that it removes."""
+    patch: dict[str, object] = {}
+    for key in PARAMETERS:
+        old = json_values.fields(before.get(key))
+        new = json_values.fields(after.get(key))
+        if changed := {name: new.get(name) for name in (*old, *new) if old.get(name) != new.get(name)}:
+            patch[key] = changed
+    return patch
+
+
 def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
     """A section with only the lists for pg_hba.conf that `after` adds or changes."""
     return {key: lines for key, lines in after.items() if str(key).startswith("pg_hba") and lines != before.get(key)}
@@ -147,6 +160,34 @@ def shape_error(value: object, shape: str) -> str | None:
         return None
     article = "an" if shape == "options" else "a"
     return f"must be {article} {shape}, not {_shape_of(value)}"
+
+
+def unreadable_values(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yields (key, what is wrong) for each word in place of a boolean or a number, such as `ture`.
+
+    The agent would silently take such a word for false, or for the default.
+    """
+    for name, value in written.items():
+        shape = KEYS[name].shape if name in KEYS else None
+        if shape == "boolean" and _is_no_boolean(value):
+            yield name, f"must be true or false, not {_shape_of(value)}"
+        elif shape == "number" and isinstance(value, str) and value and not _is_duration(value):
+            yield name, f"must be a number of seconds, not {_shape_of(value)}"
+        elif shape is None and isinstance(value, Mapping):  # the section of a method in create_replica_methods
+            flags = [flag for flag in _METHOD_FLAGS if _is_no_boolean(value.get(flag))]
+            yield from ((f"{name}.{flag}", f"must be true or false, not {_shape_of(value[flag])}") for flag in flags)
+
+
+def _is_no_boolean(value: object) -> bool:
+    return isinstance(value, (str, int)) and value != "" and parse_bool(value) is None
+
+
+def _is_duration(text: str) -> bool:
+    try:
+        parse_duration(text)
+    except ValueError:
+        return False
+    return True
 
 
 def errors(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
@@ -181,7 +222,7 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
             result.extend((name, f'"{line}": {wrong}') for line, wrong in line_errors if wrong is not None)
         elif name == "poolers" and isinstance(value, (list, tuple)):
             result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
-    return tuple(result)
+    return (*result, *(() if local else unreadable_values(written)))  # `config.build` warns of those in a local file
 
 
 def _shape_of(value: object) -> str:

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from pgctl.model.values import json_values, postgresql_section, proxy
 from pgctl.primitives import spelling
-from pgctl.primitives.units import parse_bool, parse_bytes, parse_int, parse_seconds
+from pgctl.primitives.units import parse_bool, parse_bytes, parse_duration, parse_int, parse_seconds
 
 
 class SyncMode(StrEnum):
@@ -73,8 +73,8 @@ class Kind(StrEnum):
 
 
 _PARSERS: Mapping[Kind, Callable[[str], float]] = {
-    Kind.TIMING: parse_seconds,
-    Kind.SECONDS: parse_seconds,
+    Kind.TIMING: parse_duration,
+    Kind.SECONDS: parse_duration,
     Kind.BYTES: parse_bytes,
 }
 
@@ -228,7 +228,7 @@ _URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
 _SLOT = r"[a-z0-9_]{1,63}\Z"
 READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.TIMING: _timing,
-    Kind.SECONDS: _number(parse_seconds),
+    Kind.SECONDS: _number(parse_duration),
     Kind.BYTES: _number(parse_bytes),
     Kind.COUNT: _number(parse_int),
     Kind.FLAG: _flag,

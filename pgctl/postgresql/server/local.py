@@ -40,6 +40,7 @@ from pgctl.postgresql.process import (
     missing_wal,
     parameter_check,
     probe,
+    restart_forecast,
     server_log,
     start,
     start_errors,
@@ -163,6 +164,15 @@ class Server:
         fails.
         """
         return self._configuration.rejected_of(document, with_own=with_own)
+
+    def needs_restart(self, patch: Mapping[str, object]) -> tuple[str, ...]:
+        """Returns the parameters in a patch of the cluster-wide `postgresql` section that only a restart would apply.
+
+        Changes nothing; any thread may call it. Raises ServerError if the server runs and does not answer.
+        """
+        if postmasters.find(self._instance) is None:
+            return ()  # its next start reads the new values
+        return restart_forecast.changed_by(self.configured(), self._configuration.dynamic, patch)
 
     def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
         """Writes the configuration files; True if any changed, and then reloads if asked. Leaves an empty directory alone.

@@ -232,3 +232,22 @@ def test_of_a_repeated_key_the_last_one_is_stored_with_a_warning(prod: FakeClust
     assert result.exit_code == 0, result.stderr
     assert prod.get("config")["postgresql"] == {"parameters": {"work_mem": "8MB"}}
     assert "warning: postgresql.parameters occurs twice in stdin, in lines 2 and 3: the last one wins" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("answers", "said"),
+    [
+        (([], [], []), "No member needs a restart for this change."),
+        ((["x"], ["x"], ["x"]), "a, b and c need a restart for x. Run `pgctl restart prod --pending` when it suits you."),
+        ((["x", "y"], [], ["x"]), "a needs a restart for x and y. c needs a restart for x. Run"),
+        (([], [], None), "No restart is needed on a and b. c did not say whether a restart is needed."),
+    ],
+)
+def test_the_members_say_whether_the_change_needs_a_restart(prod: FakeCluster, answers, said) -> None:
+    for name, answer in zip("abc", answers, strict=True):
+        prod.agent(name).answers["POST", "/config"] = (200, schema.write_rejected(()) | schema.write_needs_restart(answer))
+    assert prod.run("edit-config", "-p", "x=1", "-qy").stdout.startswith(f"Stored. {said}")
+    removed = json.loads(prod.run("edit-config", "-p", "x=null", "-y", "-f", "json").stdout)
+    assert removed["needs_restart"] == {name: answer for name, answer in zip("abc", answers, strict=True) if answer != []}
+    assert prod.agent("a").changes()[-1] == ("POST", "/config", {"postgresql": {"parameters": {"x": None}}})
+    assert prod.run("edit-config", "-s", "ttl=60", "-qy").stdout == "Stored. No member needs a restart for this change.\n"

@@ -1,10 +1,10 @@
 """`pgctl edit-config`: change the cluster-wide settings, in an editor or by options."""
 
 import difflib
-import re
+import shlex
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import click
@@ -13,69 +13,49 @@ from click.shell_completion import CompletionItem
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations.settings import Restarts
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.config import load, yaml_text
+from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import merge, parameter_names, postgresql_section
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
-
-_QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
-_PLAIN = r"(?i)|~|null|on|off|yes|no|true|false|-?[1-9]\d{0,2}(_\d{3})+"
-"""Words that mean to YAML what they mean to people."""
-_DECIMAL = r"0|-?[1-9]\d*|-?(0|[1-9]\d*)\.(\d*[1-9]|0)"
-"""Numbers that are stored as they are written."""
+from pgctl.primitives.units import show_list
 
 
 def document(context: CommandContext, text: str, source: str) -> dict[str, object]:
-    """Parses a YAML mapping, and warns of repeated keys and of numbers such as 0123. Raises ConfigError."""
+    """Parses settings in YAML, and warns of repeated keys. Raises ConfigError with the line and the column."""
     repeated: list[yaml_text.Repeated] = []
-    value = parse(text, source, repeated)
-    context.warn(*(f"{each.place} {each.warning(source)}" for each in repeated))
-    context.warn(*(f"{each.place} {each.warning(source)}" for each in yaml_text.retyped(text) if each.surprising))
-    if not isinstance(value, Mapping):
-        raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
-    return {str(key): inner for key, inner in value.items()}
-
-
-def parse(text: str, source: str, repeated: list[yaml_text.Repeated] | None = None) -> Any:
-    """Parses any YAML value. Raises ConfigError with the line and the column."""
     try:
-        return yaml_text.load(text, repeated)
+        value = typed_settings.read(text, repeated=repeated)
     except ValueError as error:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
+    context.warn(*(f"{each.place} {each.warning(source)}" for each in repeated))
+    if not isinstance(value, dict):
+        raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
+    return value
 
 
 def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
     """Applies `a.b=value`, where null deletes. A name below postgresql.parameters may have dots. Raises ConfigError."""
-    path, separator, text = assignment.partition("=")
-    if not separator or not path.strip():
+    place, separator, text = assignment.partition("=")
+    if not separator or not place.strip():
         raise ConfigError(f'--set needs path=value, not "{assignment}"')
-    names = path.strip().split(".")
-    source = f"the value of {path.strip()}"
-    if len(names) > 2 and names[0] == "postgresql" and names[1] in postgresql_section.PARAMETERS:
-        return _put(stored, [*names[:2], ".".join(names[2:])], _parameter_value(text, source))
-    return _put(stored, names, _setting_value(text, source))
+    path = tuple(place.strip().split("."))
+    try:
+        if typed_settings.is_parameter(path):
+            path = (*path[:2], ".".join(path[2:]))
+            value = typed_settings.read_parameter(text, path)
+        else:
+            value = typed_settings.read(text, path)
+    except ValueError as error:
+        raise ConfigError(f"the value of {place.strip()} is not valid YAML", detail=str(error)) from error
+    return _put(stored, path, value)
 
 
-def _parameter_value(text: str, source: str) -> object:
-    """A parameter's value is text, with its trailing blanks. Only null, booleans, numbers and quotes are YAML."""
-    is_yaml = any(re.fullmatch(form, text.strip()) for form in (_QUOTED, _PLAIN, _DECIMAL))
-    return parse(text, source) if is_yaml else text.lstrip()
-
-
-def _setting_value(text: str, source: str) -> object:
-    """A setting's value is YAML, except that 2:30 and 0123 stay text. Raises ConfigError for those in a list or mapping."""
-    value = parse(text, source)
-    surprise = next((each for each in yaml_text.retyped(text) if each.surprising), None)
-    if surprise and isinstance(value, (list, dict)):
-        raise ConfigError(f"{source} has {surprise.typed}, which YAML reads as {surprise.value}", hint="Quote it.")
-    return surprise.typed if surprise else value
-
-
-def _put(stored: Mapping[str, object], names: list[str], value: object) -> dict[str, object]:
+def _put(stored: Mapping[str, object], names: Sequence[str], value: object) -> dict[str, object]:
     first, *rest = names
     inner = stored.get(first)
     new = _put(inner if isinstance(inner, Mapping) else {}, rest, value) if rest else value
@@ -203,10 +183,10 @@ def _read_document(context: CommandContext, path: str) -> dict[str, object]:
 def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool) -> ExitCode:
     stored = cluster.config or {}
     if merge.same(stored, changed):
-        return context.print_output(render(cluster, changed, changed=False, line="Not changed"))
+        return context.print_output(render(cluster, changed, {}, changed=False))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
-    rejected = settings_operations.rejected_parameters(context, cluster, stored, changed)
-    errors = (*new_errors(stored, changed), *rejected)
+    checked = settings_operations.check_parameters(context, cluster, stored, changed)
+    errors = (*new_errors(stored, changed), *checked.rejected)
     if not quiet and context.output_format is Format.PRETTY:
         context.print_message(diff(stored, changed).rstrip("\n"))
     if errors and not force:
@@ -223,13 +203,35 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             "nothing was stored: another user changed the settings meanwhile",
             hint="Run the command again: it starts from the settings as they are now.",
         )
-    line = "Stored. `pgctl list` shows where a restart is pending."
-    return context.print_output(render(cluster, changed, changed=True, line=line))
+    return context.print_output(render(cluster, changed, checked.restarts, changed=True))
 
 
-def render(cluster: Cluster, config: Mapping[str, object], *, changed: bool, line: str) -> CommandOutput:
+def render(cluster: Cluster, config: Mapping[str, object], restarts: Restarts, *, changed: bool) -> CommandOutput:
+    """Returns the result. In `needs_restart`, null stands for a member that did not say whether it needs a restart."""
+    line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
+    needs_restart = {member: names for member, names in restarts.items() if names != ()}
     return CommandOutput(
         (line,),
         Table(("Cluster", "Changed"), ((cluster.scope, str(changed).lower()),)),
-        {"cluster": cluster.scope, "changed": changed, "config": config},
+        {"cluster": cluster.scope, "changed": changed, "config": config, "needs_restart": needs_restart},
     )
+
+
+def _describe_restarts(scope: str, restarts: Restarts) -> Iterator[str]:
+    """Yields sentences that say which members need a restart for the change, and of which members that is unknown."""
+    members_by_parameters: dict[tuple[str, ...], list[str]] = {}
+    for member, parameters in restarts.items():
+        if parameters:
+            members_by_parameters.setdefault(parameters, []).append(member)
+    for parameters, members in members_by_parameters.items():
+        yield f"{show_list(members)} {'needs' if len(members) == 1 else 'need'} a restart for {show_list(parameters)}."
+    unknown = [member for member, parameters in restarts.items() if parameters is None]
+    unaffected = [member for member, parameters in restarts.items() if parameters == ()]
+    if members_by_parameters:
+        yield f"Run `pgctl restart {shlex.quote(scope)} --pending` when it suits you."
+    elif not unknown:
+        yield "No member needs a restart for this change."
+    elif unaffected:
+        yield f"No restart is needed on {show_list(unaffected)}."
+    if unknown:
+        yield f"{show_list(unknown)} did not say whether a restart is needed. `pgctl list` shows pending restarts."

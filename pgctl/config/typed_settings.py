@@ -1,0 +1,102 @@
+"""Reads cluster-wide settings that a person has typed, so that each value means what it looks like. Pure.
+
+The text is YAML, but YAML 1.1 changes values silently: 1.10 becomes 1.1, 0123 becomes 83, 2:30 becomes 150, and NO becomes
+false. Here a value becomes a number or a boolean only if that loses nothing, and otherwise stays the text that was typed.
+"""
+
+import re
+from collections.abc import Mapping
+
+from pgctl.config import yaml_text
+from pgctl.config.yaml_text import Converted
+from pgctl.model import settings
+from pgctl.model.values import postgresql_section
+from pgctl.model.values.setting_types import MOST
+
+Path = tuple[str, ...]
+"""The names that lead from the top of the settings to a value."""
+
+_QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
+_WORD_OR_NUMBER = r"[\w.~-]{0,30}"
+_GROUPED_DIGITS = r"-?[1-9]\d{0,2}(_\d{3})+"
+_LARGEST_NUMBER = 2**63
+_NUMERIC_SETTINGS = frozenset(name for row in settings.TABLE if row.kind in MOST for name in (row.name, *row.older))
+_NAMES_IN_SLOTS = ("name", "database", "plugin")
+
+
+def read(text: str, path: Path = (), repeated: list[yaml_text.Repeated] | None = None) -> object:
+    """Parses YAML as the value at `path`, by default as all settings. Raises ValueError with the line and the column."""
+    return _as_meant(yaml_text.load(text, repeated, keep_text=True), path)
+
+
+def is_parameter(path: Path) -> bool:
+    """Whether the path leads to a parameter of PostgreSQL."""
+    return len(path) > 2 and path[0] == "postgresql" and path[1] in postgresql_section.PARAMETERS
+
+
+def read_parameter(text: str, path: Path) -> object:
+    """Parses a parameter's value from the command line. Raises ValueError for a wrong escape between double quotes.
+
+    The value is text, with its trailing blanks. Only null, booleans, numbers, quotes around the whole value, and a list
+    such as `[app, public]` are read as YAML.
+    """
+    bare = text.strip()
+    if re.fullmatch(_QUOTED, bare):
+        return read(bare, path)
+    is_list = bare.startswith("[") and bare.endswith("]")
+    if not is_list and not re.fullmatch(_WORD_OR_NUMBER, bare):
+        return text.lstrip()
+    try:
+        value = read(bare, path)
+    except ValueError:  # such as the log_line_prefix `[%p]`
+        return text.lstrip()
+    if isinstance(value, list):
+        is_flat = all(isinstance(item, (str, int, float)) for item in value)
+        return value if is_list and is_flat else text.lstrip()
+    is_null = value is None and bare.lower() in ("", "~", "null")
+    return value if is_null or isinstance(value, (int, float)) else text.lstrip()
+
+
+def _as_meant(value: object, path: Path) -> object:
+    """Replaces each `Converted` by its text or by its value. A key is always text."""
+    if isinstance(value, Converted):
+        return _scalar(value, path)
+    if isinstance(value, Mapping):
+        by_name = {key.typed if isinstance(key, Converted) else str(key): inner for key, inner in value.items()}
+        return {name: _as_meant(inner, (*path, name)) for name, inner in by_name.items()}
+    if isinstance(value, list):
+        return [_list_item(item, path) for item in value]
+    return value
+
+
+def _list_item(item: object, path: Path) -> object:
+    """No list holds booleans, so in `search_path: [no, se]` both are names."""
+    return item.typed if isinstance(item, Converted) and isinstance(item.value, bool) else _as_meant(item, path)
+
+
+def _scalar(scalar: Converted, path: Path) -> object:
+    typed, value = scalar
+    if isinstance(value, bool):
+        return value if _means_boolean(typed, path) else typed
+    if not isinstance(value, (int, float)):
+        return value
+    if len(path) == 1 and path[0] in _NUMERIC_SETTINGS and ":" not in typed:
+        return int(typed) if typed.isdecimal() else value  # 030 is thirty, and not an octal number
+    return value if _is_plain_number(typed, value) else typed
+
+
+def _means_boolean(typed: str, path: Path) -> bool:
+    """Whether a word such as `no` is a boolean here, and not a name or a country.
+
+    A parameter with a dot may be an application's text. If it is an extension's boolean, PostgreSQL reads `no` too.
+    """
+    if is_parameter(path):
+        return "." not in path[2] or typed.lower() not in ("yes", "no")
+    return not (len(path) > 1 and path[-1] in _NAMES_IN_SLOTS)
+
+
+def _is_plain_number(typed: str, number: float) -> bool:
+    """Whether the number is printed as it was typed, or only lacks the underscores between groups of digits."""
+    printed = str(number)
+    in_yaml = printed if "." in printed else printed.replace("e", ".0e")  # the editor shows 1e-05 as 1.0e-05
+    return abs(number) < _LARGEST_NUMBER and (typed == in_yaml or bool(re.fullmatch(_GROUPED_DIGITS, typed)))
