@@ -111,7 +111,7 @@ def test_unknown_cluster_is_an_error_with_the_nearest_name(prod: FakeCluster) ->
 
 
 def test_a_member_in_place_of_the_cluster_is_recognized(prod):
-    result = prod.run("switchover", "b")
+    result = prod.run("history", "b")
     assert result.exit_code == 1 and "b is a member of prod" in result.stderr
 
 
