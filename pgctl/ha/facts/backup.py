@@ -1,4 +1,4 @@
-"""Facts about a backup that an operator restored into the data directory. `facts.server` says how to add one."""
+"""These facts describe a backup that an operator restored into the data directory. `facts.server` says how to add one."""
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
@@ -15,14 +15,15 @@ from pgctl.primitives.units import Instant
 
 
 def to_be_recovered(view: View) -> bool:
-    """Whether a restored backup needs recovery, and no other member is the leader. In a standby cluster it is only a
-    standby's data.
+    """Returns whether a restored backup needs recovery, and no other member is the leader.
 
-    The key of a stopped leader may last for a ttl; that member does not count as a leader.
+    In a standby cluster a restored backup is just a standby's data. A stopped leader does not count as a leader, although
+    its key may last for a ttl.
     """
-    asked = bool(view.server.to_recover) and remote_primary.section(view) is None
-    leader = view.cluster.leader_member if was_read(view) and view.another_leads else None
-    return asked and not (leader is not None and leader.state == State.RUNNING)
+    needs_recovery = bool(view.server.to_recover) and remote_primary.section(view) is None
+    other_leader = view.cluster.leader_member if was_read(view) and view.another_leads else None
+    other_leader_runs = other_leader is not None and other_leader.state == State.RUNNING
+    return needs_recovery and not other_leader_runs
 
 
 def _has_target(view: View) -> bool:
@@ -30,7 +31,7 @@ def _has_target(view: View) -> bool:
 
 
 def _show_members(view: ReadView) -> str:
-    names = ", ".join(_members_first(view)) or "a member that is still to start"
+    names = ", ".join(_members_that_go_first(view)) or "a member that is still to start"
     return f"{names} may have newer data, and the recovery has no target"
 
 
@@ -44,14 +45,18 @@ def restored(view: View) -> bool:
 
 @fact("no other member should take over instead", "another member may be meant to take over instead", _show_members)
 def meant_to_lead(view: ReadView) -> bool:
-    """With a target an operator wants a point-in-time recovery of the cluster. Without one this may be a lost member,
-    restored just when the leader failed: then others go first. One that `/sync` lists has every commit, and may still be
-    booting. A DCS that does not know the cluster cannot show who else there is.
+    """A recovery target shows that an operator wants a point-in-time recovery of the whole cluster.
+
+    Without a target, this may be a lost member that was restored just when the leader failed. Then the other members go
+    first. One that `/sync` lists has every commit, and may still be booting. If the DCS does not know the cluster, it
+    cannot show which other members exist, so this member does not count as alone.
     """
     request = view.cluster.failover_request
     requested = request is not None and request.candidate == view.me
-    alone = not _members_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
-    return _has_target(view) or requested or alone or _overdue(view) > 0
+    alone = (
+        not _members_that_go_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
+    )
+    return _has_target(view) or requested or alone or _takeover_overdue_by(view) > 0
 
 
 @fact(
@@ -60,50 +65,61 @@ def meant_to_lead(view: ReadView) -> bool:
 )
 def outlived(view: ReadView) -> bool:
     """The other member has two ttl to take over, once `/sync` names it."""
-    turn = 0 < _overdue(view) <= 2 * view.settings.ttl
-    return turn and not _has_target(view) and view.cluster.synchronous and bool(takeover.substitutes_for_backup(view))
+    is_its_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
+    if not is_its_turn or _has_target(view) or not view.cluster.synchronous:
+        return False
+    return bool(takeover.substitutes_for_backup(view))
 
 
-def _overdue(view: ReadView) -> float:
-    """Seconds since another member should have taken over: it has two ttl from when it could. One that `/sync` lists may
-    still be booting.
+def _takeover_overdue_by(view: ReadView) -> float:
+    """Returns the seconds since another member should have taken over. They are negative while it still has time.
+
+    A member has two ttl from the moment at which it could take over. One that `/sync` lists may still be booting, and gets
+    `primary_start_timeout` at least.
     """
-    waited, turn, boot = vacancy.duration(view), 2 * view.settings.ttl, view.settings.primary_start_timeout
-    last = others_unready_at(view)
-    unready = 0.0 if last is None else min(waited - view.since(last), turn + boot)
-    return waited - max(unready + turn, boot if _synchronous_members(view) else 0)
+    leaderless_for = vacancy.duration(view)
+    time_to_take_over = 2 * view.settings.ttl
+    time_to_boot = view.settings.primary_start_timeout
+    unready_at = others_unready_at(view)
+    unready_for = 0.0
+    if unready_at is not None:
+        unready_for = min(leaderless_for - view.since(unready_at), time_to_take_over + time_to_boot)
+    time_allowed = max(unready_for + time_to_take_over, time_to_boot if _synchronous_members(view) else 0)
+    return leaderless_for - time_allowed
 
 
 def others_unready_at(view: ReadView) -> Instant | None:
-    """The last moment at which another member could not take over yet: it recovered, or had to record the cluster.
+    """Returns the last moment at which another member was not ready to take over, or None if no other member was seen.
 
-    None while no other member was seen. One whose key has ended since may be booting.
+    A member is not ready while it recovers, or while it has yet to record the cluster in the DCS. A member whose key has
+    expired since then may be booting, so the moment is kept.
     """
-    recovers = any(peer.wal_end and not peer.reachable and peer.role != Role.UNINITIALIZED for peer in view.peers or ())
-    others = bool(_members_first(view))
-    if recovers or (others and view.cluster.known_identifier is None):
+    peers = view.peers or ()
+    another_recovers = any(peer.wal_end and not peer.reachable and peer.role != Role.UNINITIALIZED for peer in peers)
+    others_exist = bool(_members_that_go_first(view))
+    if another_recovers or (others_exist and view.cluster.known_identifier is None):
         return view.now
-    last = view.recall(Vacancy)
-    return last.others_unready_at or (last.since if others else None)
+    remembered = view.recall(Vacancy)
+    return remembered.others_unready_at or (remembered.since if others_exist else None)
 
 
 def others_first(view: ReadView) -> bool:
-    """This member was the leader before the restore. The others may have all WAL of the data that was here then."""
-    return not _has_target(view) and not view.server.unfinished and bool(_members_first(view))
+    """Returns whether a leader whose data was replaced by a backup must yield. The others may have all of its former WAL."""
+    return not _has_target(view) and not view.server.unfinished and bool(_members_that_go_first(view))
 
 
-def _members_first(view: ReadView) -> list[str]:
-    """The other members that have data and were not stopped, and those that `/sync` lists."""
+def _members_that_go_first(view: ReadView) -> list[str]:
+    """Returns the other members that have data and were not stopped, and those that `/sync` lists."""
     members = view.cluster.members
     with_data = {member.name for member in members if member.role != Role.UNINITIALIZED and member.state != State.STOPPED}
     return sorted((with_data - {view.me}) | _synchronous_members(view))
 
 
 def _synchronous_members(view: ReadView) -> set[str]:
-    """The other members in `/sync`, except those without data."""
-    listed = view.cluster.sync if view.cluster.synchronous else SyncState()
+    """Returns the other members in `/sync`, except those without data."""
+    sync = view.cluster.sync if view.cluster.synchronous else SyncState()
     empty = {member.name for member in view.cluster.members if member.role == Role.UNINITIALIZED}
-    names = {name for name in (listed.leader, *listed.standbys) if name and name.lower() != view.me.lower()}
+    names = {name for name in (sync.leader, *sync.standbys) if name and name.lower() != view.me.lower()}
     return names - empty
 
 
@@ -119,5 +135,5 @@ def recovery_due(view: View) -> bool:
     server_facts.show_start_failures,
 )
 def recovery_hopeless(view: View) -> bool:
-    """With a target an operator wants a point-in-time recovery of the cluster, and corrects the settings."""
+    """A recovery with a target is never given up: the operator wants that point in time, and will correct the settings."""
     return not _has_target(view) and view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS

@@ -1,4 +1,4 @@
-"""Facts about the creation of the cluster. `facts.server` says how to add one."""
+"""These facts describe the creation of the cluster. `facts.server` says how to add one."""
 
 from typing import NamedTuple
 
@@ -17,31 +17,33 @@ BOOTSTRAP_STATES = (
     State.STARTING,
     State.RUNNING,
 )
-"""What a member that creates the cluster reports meanwhile."""
+"""A member reports one of these states while it creates the cluster."""
 
 
 class Creation(NamedTuple):
     initialized_at: Instant | None = None
-    """When the DCS last knew the cluster's system identifier."""
+    """This is when the DCS last knew the cluster's system identifier."""
     bootstrapping: bool = False
     """This member holds `initialize`, and has not yet written an identifier into it."""
     bootstrap_lock_seen: tuple[int, Instant] | None = None
-    """The revision of the empty `initialize`, by which a member creates this cluster, and when it was first seen."""
+    """An empty `initialize` shows that a member creates the cluster. This is its revision, and when it was first seen."""
 
 
 def observe(view: View) -> Creation:
-    """If another member has taken `initialize` since this one did, this one stops."""
-    cluster, last = view.cluster, view.recall(Creation)
+    """Returns the memory for this cycle. This member stops its bootstrap if another one has taken `initialize` since."""
+    cluster = view.cluster
+    creation = view.recall(Creation)
     if cluster is None:
-        return last
+        return creation
     if cluster.known_identifier is not None:
-        return Creation(view.now, last.bootstrapping and cluster.leader is None)
-    revision, seen = cluster.revision("initialize"), last.bootstrap_lock_seen
+        return Creation(view.now, creation.bootstrapping and cluster.leader is None)
     if cluster.initialize != "":
-        return last._replace(bootstrap_lock_seen=None)
+        return creation._replace(bootstrap_lock_seen=None)
+    revision = cluster.revision("initialize")
+    seen = creation.bootstrap_lock_seen
     if seen is not None and seen[0] == revision:
-        return last
-    return last._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=last.bootstrapping and seen is None)
+        return creation
+    return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=creation.bootstrapping and seen is None)
 
 
 def _show_initialize(view: View) -> str:
@@ -54,7 +56,7 @@ def _show_initialize(view: View) -> str:
 
 
 def why_no_bootstrap(view: ReadView) -> str | None:
-    """Why this member does not create the cluster; None if it may."""
+    """Returns why this member must not create the cluster, or None if it may."""
     if view.host.bootstrap is None:
         return "its configuration has no bootstrap section"
     if view.host.tags.nofailover:
@@ -68,7 +70,7 @@ def why_no_bootstrap(view: ReadView) -> str | None:
 
 
 def _record_expected(view: View) -> float:
-    """Seconds in which a member whose host is down now may come up and record the cluster, which the DCS knew before."""
+    """Returns the seconds left in which a member whose host is down may return and record a cluster that the DCS lost."""
     known = view.recall(Creation).initialized_at
     return 0.0 if known is None else max(0.0, known + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 
@@ -89,7 +91,8 @@ def _show_bootstrapping_members(view: ReadView) -> str:
     members = _bootstrapping_members(view)
     if members or seen is None:
         return ", ".join(f"{each.name} {states.predicate(each.state)}" for each in members)
-    waited, patience = show_seconds(view.now - seen[1]), show_seconds(2 * view.settings.ttl)
+    waited = show_seconds(view.now - seen[1])
+    patience = show_seconds(2 * view.settings.ttl)
     return f"no member has worked on it for {waited}, of {patience} to wait"
 
 
@@ -144,7 +147,7 @@ def bootstrap_abandoned(view: ReadView) -> bool:
 
 
 def _bootstrapping_members(view: ReadView) -> list[Member]:
-    """A standby that runs has the data of a cluster that exists."""
+    """Returns the other members that may be creating the cluster. A running standby is not, because it has data already."""
     members = view.cluster.members
     others = [member for member in members if member.name != view.me and member.state in BOOTSTRAP_STATES]
     return [member for member in others if member.state != State.RUNNING or member.role != Role.REPLICA]
@@ -156,7 +159,7 @@ def free_to_bootstrap(view: ReadView) -> bool:
 
 
 def identifier_lost(view: ReadView) -> bool:
-    """The cluster's identifier was not recorded for two leases: no primary is left to record it, and no old lease holds."""
+    """Returns whether no member has recorded the identifier for two ttl. Then no primary and no old lease is left."""
     return leaderless_for_long(view) and not initialized(view) and free_to_bootstrap(view)
 
 

@@ -1,6 +1,4 @@
-"""Facts about the job under way, and about what an operator has requested of this member. `facts.server` says how to add
-one.
-"""
+"""These facts describe the running job and an operator's request to this member. `facts.server` says how to add one."""
 
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
@@ -79,16 +77,17 @@ def was_primary(view: View) -> bool:
 
 
 def _why_in_doubt(view: View) -> str | None:
-    """Why a restart must not start the data here as it is; None if it may."""
+    """Returns why a restart must not start the data here as it is, or None if it may."""
     if backup_facts.to_be_recovered(view):
         return "a backup was restored here, and a restart would drop its recovery"
-    leads_next = not server_facts.another_leads(view) and not cluster_facts.standby_cluster(view)
-    if not (leads_next and server_facts.server_down(view) and was_primary(view)):
+    could_lead_next = not server_facts.another_leads(view) and not cluster_facts.standby_cluster(view)
+    would_start_as_primary = could_lead_next and server_facts.server_down(view) and was_primary(view)
+    if not would_start_as_primary:
         return None
     if own_data.stale(view):
         return "its data is stale, and lacks WAL that it wrote as the leader"
     if not was_read(view) or not view.cluster.synchronous:
-        return None  # without the DCS no primary is started on request: `_why_impossible_without_dcs`
+        return None  # if the DCS was not read, `_why_impossible_without_dcs` refuses the start of a primary
     unheard = ", ".join(peer.name for peer in awaited.awaited(view))
     return f"its data may be stale, and {unheard} has not reported how much WAL it has" if unheard else None
 
@@ -99,7 +98,7 @@ def data_in_doubt(view: View) -> bool:
 
 
 def why_impossible(view: View) -> str | None:
-    """Why a requested restart or reinitialization is not possible, and what to do instead; None if waiting may help."""
+    """Returns why a requested restart or reinitialization is impossible, and what to do. Returns None if it may work."""
     if restart_requested(view) and (doubt := _why_in_doubt(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to be the leader"
     if not was_read(view):
@@ -121,7 +120,8 @@ def why_impossible(view: View) -> str | None:
 def _why_impossible_without_dcs(view: View) -> str | None:
     """Only the start of a primary is refused. Other requests are carried out now, or once the DCS is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
-    if not isinstance(view.member_request, RestartRequest) or not would_lead or view.lease.left(view.now) > 0:
+    has_lease = view.lease.left(view.now) > 0
+    if not isinstance(view.member_request, RestartRequest) or not would_lead or has_lease:
         return None
     return "it would start as a primary, and the DCS, which knows whether there is another leader, cannot be read"
 
