@@ -33,7 +33,7 @@ from pgctl.postgresql.operations import staging
 from pgctl.postgresql.process import controldata, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.slots import physical as physical_slots
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import timeline_history
 from pgctl.primitives.errors import ServerError
@@ -46,7 +46,6 @@ _KEYS_WITHIN = 15.0
 """Seconds that a new member waits for the repository's keys, which its agent has asked for."""
 _AGAIN = Seconds(0.2)
 _GB = 1024**3
-_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 _TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
 
 
@@ -202,7 +201,7 @@ def _check(place: Instance) -> None:
             return conn.rows(sql, None, until)
 
     ask(place.section.database, "SELECT txid_current()")
-    for (name,) in ask(place.section.database, _DATABASES):
+    for (name,) in ask(place.section.database, queries.CONNECTABLE_DATABASES):
         try:
             ask(name, _TABLES)
         except ServerError as error:

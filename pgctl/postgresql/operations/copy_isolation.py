@@ -13,7 +13,7 @@ from pgctl.model.outside_links import Link, Links
 from pgctl.postgresql import files
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Row
 
 log = logging.getLogger(__name__)
@@ -28,7 +28,6 @@ _KNOWN_LIBRARIES = frozenset({
     *_SCHEDULER_PARAMETERS, "pg_cron", "auth_delay", "auto_explain", "passwordcheck", "pg_prewarm", "pg_stat_statements",
     "pgaudit",
 })  # fmt: skip
-_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
 _SUBSCRIPTIONS = """SELECT quote_ident(subname), quote_ident(datname), subslotname, subenabled
 FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled OR subslotname IS NOT NULL ORDER BY 2, 1"""
 _DETACH_SUBSCRIPTIONS = "UPDATE pg_subscription SET subenabled = false, subslotname = NULL"
@@ -69,7 +68,7 @@ def find(instance: Instance, host: str = "") -> Links:
     server = _Server(instance, host)
     active = list(_subscriptions(server))
     unknown = []
-    for database in server.column(_DATABASES):
+    for database in server.column(queries.CONNECTABLE_DATABASES):
         extensions = server.column(_EXTENSIONS, database)
         if "pg_cron" in extensions and (jobs := ", ".join(server.column(_CRON_JOBS, database))):
             switch_on = f"UPDATE cron.job SET active = true WHERE jobid IN ({jobs})"
@@ -113,7 +112,7 @@ def switch_off(instance: Instance, host: str) -> None:
         files.write(mark, report)
     server = _Server(instance, host)
     server.ask(_DETACH_SUBSCRIPTIONS)
-    for database in server.column(_DATABASES):
+    for database in server.column(queries.CONNECTABLE_DATABASES):
         if "pg_cron" in server.column(_EXTENSIONS, database):
             server.ask(_STOP_CRON_JOBS, database)
     _override(instance, dict(_SCHEDULER_PARAMETERS[name] for name in server.libraries() if name in _SCHEDULER_PARAMETERS))

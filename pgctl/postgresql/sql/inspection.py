@@ -26,8 +26,9 @@ SELECT DISTINCT datcollate::text, (
     WHERE collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', '')) LIMIT 1
 ) FROM pg_database"""
 
-_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid"
-"""The limit -2 marks a database whose removal was interrupted."""
+_DATABASES_TO_INSPECT = """
+SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid"""
+"""This is `queries.CONNECTABLE_DATABASES` without the templates, because a session in one holds up CREATE DATABASE."""
 _INDEXED_COLLATIONS = """
 SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
 WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
@@ -63,7 +64,7 @@ def limits(conn: Connection, deadline: Instant) -> tuple[Limit, ...]:
 
 def databases(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     """Those that `read_database` is for. Raises ServerError."""
-    return tuple(name for (name,) in conn.rows(_DATABASES, None, deadline))
+    return tuple(name for (name,) in conn.rows(_DATABASES_TO_INSPECT, None, deadline))
 
 
 def read_database(conn: Connection, deadline: Instant) -> Inspection:

@@ -24,6 +24,9 @@ IDLE_CHECKPOINTER = (None, "CheckpointerMain", "CheckpointWriteDelay")
 Before PostgreSQL 14 the delay is not shown, and a spread checkpoint counts as busy from its beginning to its end.
 """
 
+CONNECTABLE_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
+"""This lists the databases that accept connections, templates too. The limit -2 marks an interrupted DROP DATABASE."""
+
 _POSITIONS = """
   'recovery', r.recovery,
   'started', to_char(pg_postmaster_start_time(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),

@@ -11,13 +11,13 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-_DATABASES = "FROM pg_database WHERE datconnlimit <> -2"
-"""Without those whose DROP DATABASE was interrupted, which the server ignores too."""
-AGES = f"(SELECT json_build_array(max(age(datfrozenxid)), max(mxid_age(datminmxid))) {_DATABASES})"
+_FROM_DATABASES = "FROM pg_database WHERE datconnlimit <> -2"
+"""Databases that accept no connections age too. Only one whose DROP DATABASE was interrupted is ignored by the server."""
+AGES = f"(SELECT json_build_array(max(age(datfrozenxid)), max(mxid_age(datminmxid))) {_FROM_DATABASES})"
 """A part of the query of every cycle."""
 
 _CAUSE = f"""
-SELECT (SELECT datname {_DATABASES} ORDER BY greatest(age(datfrozenxid), mxid_age(datminmxid)) DESC, datname LIMIT 1),
+SELECT (SELECT datname {_FROM_DATABASES} ORDER BY greatest(age(datfrozenxid), mxid_age(datminmxid)) DESC, datname LIMIT 1),
        coalesce(kind, ''), coalesce(name, ''), coalesce(db, '')
 FROM (SELECT) one LEFT JOIN (
     SELECT 1, '{Holder.PREPARED}', gid, database::text, age(transaction) FROM pg_prepared_xacts
