@@ -1,1 +1,1 @@
-"""The daemon beside each server: it carries out what `pgctl.ha` decides."""
+"""The agent is the daemon beside each server. It runs the cycles, and carries out what `pgctl.ha` decides."""

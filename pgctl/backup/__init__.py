@@ -1,1 +1,1 @@
-"""Base backups, and point-in-time recovery from them."""
+"""This feature takes and tests base backups, archives WAL, and performs point-in-time recovery."""

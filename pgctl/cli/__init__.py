@@ -1,1 +1,1 @@
-"""The command line, `pgctl`."""
+"""This package is the command line, `pgctl`, which shows a cluster and controls it."""

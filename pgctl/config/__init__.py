@@ -1,1 +1,1 @@
-"""The configuration of this host, typed. Nothing here opens a connection."""
+"""This package reads the configuration of this host into typed sections. It opens no connection."""

@@ -1,1 +1,1 @@
-"""The values that describe a cluster, and pure functions on them. Nothing here does I/O."""
+"""This package defines the values that describe a cluster, and pure functions on them. It does no I/O."""

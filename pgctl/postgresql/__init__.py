@@ -1,1 +1,1 @@
-"""One PostgreSQL server on this host. Nothing here knows that a cluster exists."""
+"""This package operates one PostgreSQL server on this host. Nothing here knows that a cluster exists."""

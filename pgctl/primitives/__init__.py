@@ -1,1 +1,1 @@
-"""What every layer builds on: errors, units, the clock, threads, the network, and what Linux and files need."""
+"""This package gives every layer its basics: errors, units, the clock, threads, the network, and access to Linux."""

@@ -1,1 +1,1 @@
-"""The REST API between members, and from the command line to a member."""
+"""This package defines the REST API for both ends, and has the client that members and the command line use."""

@@ -1,1 +1,1 @@
-"""Upgrades of PostgreSQL: minor, in place, and live with a rollback."""
+"""This feature upgrades PostgreSQL: to a minor version, or to a major one, either in place or live with a rollback."""

@@ -1,1 +1,1 @@
-"""The one verdict on a cluster, which every view shows. Pure."""
+"""This package judges the health of a cluster. Every view and every alert shows its one verdict. It does no I/O."""

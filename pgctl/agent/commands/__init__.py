@@ -1,1 +1,1 @@
-"""Carries out the commands that arrive through the REST API."""
+"""This package carries out the commands that arrive through the REST API."""

@@ -1,1 +1,1 @@
-"""The parts of `agent.inspector`: what the server has logged, what fails when it is tried, and what is unsound here."""
+"""This package looks for problems on behalf of `agent.inspector`: in the server's log, in its catalogs, and by trials."""

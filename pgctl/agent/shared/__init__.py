@@ -1,1 +1,1 @@
-"""The values that the agent's threads share."""
+"""This package holds the values that the agent's threads share."""

@@ -1,1 +1,1 @@
-"""The agent as a process of the operating system: logs, systemd, process 1, the lock on the data directory."""
+"""This package fits the agent into the operating system: logs, systemd, process 1, and the lock on the data directory."""

@@ -1,1 +1,1 @@
-"""What base backups and point-in-time recovery add to the agent: `extension` lists it."""
+"""This package adds backups and point-in-time recovery to the agent. `extension` lists what it adds."""

@@ -1,1 +1,1 @@
-"""Base backups and point-in-time recovery on the server of this host."""
+"""This package takes base backups of the server on this host, and recovers that server from them."""

@@ -1,1 +1,1 @@
-"""What an agent decides during a point-in-time recovery. Pure."""
+"""This package decides what an agent does during a point-in-time recovery. It does no I/O."""

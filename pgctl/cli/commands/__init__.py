@@ -1,4 +1,5 @@
-"""One file for each command: the click command, its checks, and `render`, which turns the result into output.
+"""This package has one file for each command.
 
-The folders are the sections of `pgctl --help`. The commands of a feature are in that feature's package.
+A file holds the click command, its checks, and `render`, which turns the result into output. The folders are the sections
+of `pgctl --help`. The commands of a feature are in that feature's package.
 """

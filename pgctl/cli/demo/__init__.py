@@ -1,1 +1,1 @@
-"""The cluster that `pgctl demo` starts: its plan, its files and its processes."""
+"""This package plans the cluster of `pgctl demo`, writes its files, and supervises its processes."""

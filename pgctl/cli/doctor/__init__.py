@@ -1,1 +1,1 @@
-"""Reads for the verdict (`survey`), and adds the checks of this host for `pgctl doctor` (`read`, `checks`)."""
+"""This package reads a cluster for the verdict (`survey`), and checks this host for `pgctl doctor` (`read`, `checks`)."""

@@ -1,1 +1,1 @@
-"""Sends requests to agents or writes them to the DCS, and follows them until they end."""
+"""This package sends requests to agents or writes them to the DCS, and follows them until they end."""

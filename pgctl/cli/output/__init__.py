@@ -1,1 +1,1 @@
-"""The input and output of commands: formats, tables, messages, questions and times."""
+"""This package prints tables, messages and times for the commands, and asks their questions."""

@@ -1,1 +1,1 @@
-"""Consul as the DCS. `store` has the proof of its lease."""
+"""This package uses Consul as the DCS. `store` has the proof of its lease."""

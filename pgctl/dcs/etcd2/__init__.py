@@ -1,1 +1,1 @@
-"""etcd's v2 API as the DCS. `store` has the proof of its lease."""
+"""This package uses etcd's v2 API as the DCS. `store` has the proof of its lease."""

@@ -1,1 +1,1 @@
-"""etcd 3 as the DCS. `store` has the proof of its lease."""
+"""This package uses etcd's v3 API as the DCS. `store` has the proof of its lease."""

@@ -1,1 +1,1 @@
-"""Kubernetes as the DCS. `observed` has the proof of its lease."""
+"""This package uses Kubernetes as the DCS. `observed` has the proof of its lease."""

@@ -1,1 +1,1 @@
-"""The embedded DCS: one SQLite file."""
+"""This package uses one SQLite file as an embedded DCS."""

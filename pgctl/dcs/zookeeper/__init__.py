@@ -1,1 +1,1 @@
-"""ZooKeeper as the DCS. `lease` has the proof of its lease."""
+"""This package uses ZooKeeper as the DCS. `lease` has the proof of its lease."""

@@ -1,1 +1,1 @@
-"""See docs/internals/architecture.md."""
+"""This package has the actions of the rules. Each turns a view into a plan: its effects, and the next memory."""

@@ -1,1 +1,1 @@
-"""See docs/internals/architecture.md."""
+"""This package decides when the leader changes, and who takes over: in an election, a switchover or failsafe mode."""

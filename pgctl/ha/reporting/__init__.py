@@ -1,1 +1,1 @@
-"""See docs/internals/architecture.md."""
+"""This package works out what a member reports: its member key, the event history, and its callbacks."""

@@ -1,1 +1,1 @@
-"""See docs/internals/architecture.md."""
+"""This package decides which replication slots a member creates, advances and drops."""

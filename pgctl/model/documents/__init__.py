@@ -1,1 +1,1 @@
-"""Converts the documents in the DCS to values, and back."""
+"""This package converts the documents in the DCS to values, and back."""

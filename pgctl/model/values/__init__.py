@@ -1,1 +1,1 @@
-"""The values that documents and settings consist of, and their readers. Pure."""
+"""This package defines and parses the values that documents and settings consist of. It does no I/O."""

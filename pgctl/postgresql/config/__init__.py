@@ -1,1 +1,1 @@
-"""The server's configuration files: where they are, what they contain, and how they are written."""
+"""This package finds, reads and writes the server's configuration files."""

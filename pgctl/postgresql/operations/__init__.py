@@ -1,1 +1,1 @@
-"""Long operations on the data directory: bootstrap, clone, rewind, promotion, restore and removal."""
+"""This package runs the long operations on the data directory: bootstrap, clone, rewind, promotion, restore, removal."""

@@ -1,1 +1,1 @@
-"""The server's processes: starting, stopping and probing them, and checking a configuration before a start."""
+"""This package starts, stops and probes the server's processes, and checks a configuration before a start."""

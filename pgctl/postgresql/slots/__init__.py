@@ -1,1 +1,1 @@
-"""Physical and logical replication slots."""
+"""This package creates, copies, advances and drops the server's physical and logical replication slots."""

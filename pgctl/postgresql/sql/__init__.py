@@ -1,1 +1,1 @@
-"""Connections to servers, and the SQL that the agent runs."""
+"""This package connects to servers, and runs the agent's SQL."""

@@ -1,1 +1,1 @@
-"""WAL segments, timeline history files and the WAL archive."""
+"""This package reads WAL segments and timeline history files, and looks after the WAL archive."""

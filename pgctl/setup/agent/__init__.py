@@ -1,1 +1,1 @@
-"""What the agent does on a host that `pgctl setup` or `pgctl join` made: `extension` lists it."""
+"""This package lets the agent look after a host that `pgctl setup` or `pgctl join` made. `extension` lists what it adds."""

@@ -1,1 +1,1 @@
-"""The commands that run on a host to set it up, and the code that they share."""
+"""This package has the commands that set up a host, and the code that they share."""

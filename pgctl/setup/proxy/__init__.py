@@ -1,1 +1,1 @@
-"""One address for applications: HAProxy, PgBouncer and keepalived on every host, configured from the setting `proxy`."""
+"""This package gives applications one address. It configures HAProxy, PgBouncer and keepalived from the setting `proxy`."""

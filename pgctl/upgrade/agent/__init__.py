@@ -1,1 +1,1 @@
-"""What upgrades add to the agent: `extension` lists it."""
+"""This package adds upgrades to the agent. `extension` lists what it adds."""

@@ -1,1 +1,1 @@
-"""What an agent decides during a major upgrade. Pure."""
+"""This package decides what an agent does during a major upgrade. It does no I/O."""

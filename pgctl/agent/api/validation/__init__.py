@@ -1,1 +1,1 @@
-"""Commands to this member over the REST API: their table, and the checks before they are queued for the loop."""
+"""This package lists the commands of the REST API, and checks each request before it is queued for the loop."""

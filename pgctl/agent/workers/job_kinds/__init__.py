@@ -1,1 +1,1 @@
-"""What each kind of job does, in the thread of `workers.jobs`: `table` names the function for each."""
+"""This package carries out each kind of job, in the thread of `workers.jobs`. `table` names the function for each."""

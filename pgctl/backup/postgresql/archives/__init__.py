@@ -1,1 +1,1 @@
-"""Base backups in an archive: see `sources`."""
+"""This package finds and reads base backups and WAL in an archive. `sources` says which archives are configured."""

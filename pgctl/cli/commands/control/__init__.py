@@ -1,1 +1,1 @@
-"""Commands that change a running cluster."""
+"""These commands change a running cluster."""

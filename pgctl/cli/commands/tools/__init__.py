@@ -1,1 +1,1 @@
-"""Commands for what surrounds a cluster: a demo, a load balancer, the shell."""
+"""These commands help with what surrounds a cluster: a demo, a load balancer, and the shell's completion."""

@@ -1,1 +1,1 @@
-"""One file for each command of this feature. `table` lists them."""
+"""This package has one file for each command that sets up a host. `setup.cli.table` lists them."""
