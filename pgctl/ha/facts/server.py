@@ -1,8 +1,11 @@
-"""Facts about this member: its server, its lease, its data. See `types.rule.Fact`.
+"""These facts describe this member: its server, its lease and its data.
 
-To add one: a function of the view, named like an adjective or a clause, under `@fact` with a sentence for either answer.
-Whatever helps an operator to see why it does not hold is added by a third argument. What only other facts ask is a plain
-function. The other subjects have files of their own here.
+A fact is a yes-or-no question about a view (`types.rule.Fact`). To add one, write a function of the view, and name it like
+an adjective or a clause. Decorate it with `@fact`, and give one sentence for each answer. A third argument may add details
+that show an operator why the fact does not hold. The two sentences say what the fact means, so a docstring only adds what
+they leave out.
+
+A question that no rule asks directly is a plain function. Facts about other subjects have files of their own here.
 """
 
 from pgctl.ha.failover import crash_recovery
@@ -26,7 +29,7 @@ MAX_REBUILDS = 3
 MAX_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
 
-# --- the values at hand -----------------------------------------------------------------------------------------------
+# --- details that explain why a fact does not hold --------------------------------------------------------------------
 
 _PHASES = {
     Phase.PRIMARY: "it runs as a primary",
@@ -85,6 +88,7 @@ def _show_last_failure(view: View) -> str:
 
 
 def _why_no_rewind(view: View) -> str | None:
+    """Returns why pg_rewind cannot be used on the data here, or None if it can."""
     retries = view.recall(Retries)
     if view.lost_promotion:  # the data may have every commit since the snapshot, so it is set aside
         return outdated_dcs.describe(view)
@@ -96,6 +100,7 @@ def _why_no_rewind(view: View) -> str | None:
 
 
 def _why_no_rebuild(view: View) -> str | None:
+    """Returns why the agent must not reinitialize this member by itself, or None if it may."""
     retries = view.recall(Retries)
     if outdated_dcs.leader_in_doubt(view):
         return outdated_dcs.describe(view)
@@ -109,7 +114,7 @@ def _why_no_rebuild(view: View) -> str | None:
 
 
 def _wait_after(failures: int) -> float:
-    """Seconds until a repair that keeps failing is tried again. Its cause may be on the source, and may pass."""
+    """Returns the seconds until a failing repair is tried again. The cause may be on the source, and may pass."""
     return min(600.0, 10.0 * 2.0 ** min(failures - 1, 8)) if failures else 0.0
 
 
@@ -159,9 +164,9 @@ def cleanly_stopped(view: View) -> bool:
     show_control,
 )
 def nearly_stopped(view: View) -> bool:
-    """Nothing can be written any more. The archiver may take its time, and a walsender sends what is left.
+    """The server can write nothing more, but the archiver or a walsender may still be at work.
 
-    Or all processes have ended, and the job that stops the server is about to report it.
+    This also holds when all processes have ended, and the job that stops the server has yet to report that.
     """
     control = view.server.control
     return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
@@ -169,7 +174,7 @@ def nearly_stopped(view: View) -> bool:
 
 @fact("the server has not answered for too long", "the server has not been unresponsive for too long", show_unresponsive)
 def unresponsive(view: View) -> bool:
-    """A server that is stopping takes no new session. After a smart shutdown by hand it may wait for an old one for ever."""
+    """A stopping server counts too, because after a manual smart shutdown it may wait for an old session forever."""
     limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
     return view.since(view.recall(Progress).hung_since) > limit
 
@@ -179,8 +184,8 @@ def unresponsive(view: View) -> bool:
     "replay does not wait for a restart",
 )
 def replay_needs_restart(view: View) -> bool:
-    waiting = {parameter.name for parameter in view.server.pending_restart if not parameter.waits}
-    return view.server.phase is Phase.STANDBY and view.server.replay_paused and bool(waiting & NOT_BELOW_PRIMARY)
+    needing_restart = {parameter.name for parameter in view.server.pending_restart if not parameter.waits}
+    return view.server.phase is Phase.STANDBY and view.server.replay_paused and bool(needing_restart & NOT_BELOW_PRIMARY)
 
 
 @fact(
@@ -207,12 +212,12 @@ def start_pending(view: View) -> bool:
 
 @fact("the server does not come up in time, or not for long", "the server has time left to come up", show_start_failures)
 def recovery_failed(view: ReadView) -> bool:
-    """How long a leader waits for its own server: `failover.crash_recovery`."""
+    """`failover.crash_recovery` decides how long a leader waits for its own server."""
     return crash_recovery.why_give_way(view) is not None
 
 
 def starting_too_long(view: ReadView) -> bool:
-    """The start's own time is up, or the server began to recover by itself and takes too long."""
+    """Returns whether the server still starts although its start has timed out, or its own recovery takes too long."""
     return view.server.phase is Phase.STARTING and (view.recall(Retries).start_failures > 0 or recovery_failed(view))
 
 
@@ -225,7 +230,7 @@ def holds_lock(view: View) -> bool:
 
 
 def may_lead(view: View) -> bool:
-    """Whether this member is the leader: by the DCS, or without it by its lease."""
+    """Returns whether the DCS names this member as the leader. If the DCS cannot be read, the lease decides."""
     return view.leads if was_read(view) else view.lease.held
 
 
@@ -245,15 +250,18 @@ def another_leads(view: View) -> bool:
 
 
 def lease_unconfirmed(view: View) -> bool:
-    """An earlier agent wrote the key, an answer was lost, or this member was the leader in failsafe mode meanwhile."""
+    """Returns whether the leader key names this member, but is not known to be on this agent's lease.
+
+    An earlier agent may have written the key, a reply may have been lost, or failsafe mode may have bridged an outage.
+    """
     return holds_lock(view) and (not view.lease.held or view.lease.failsafe)
 
 
 @fact("the lease or the leader lock is lost", "the lease is not known to be lost", show_lease)
 def lease_lost(view: View) -> bool:
-    """Leadership that rests on the members' promises outlives the lock: no other member may acquire it."""
-    gone = another_leads(view) or (leaderless(view) and not view.lease.failsafe)
-    return view.lease.left(view.now) <= 0 or gone
+    """In failsafe mode an expired lock is not lost, because the other members have promised not to acquire it."""
+    lock_expired = leaderless(view) and not view.lease.failsafe
+    return view.lease.left(view.now) <= 0 or another_leads(view) or lock_expired
 
 
 @fact("the lease is about to end", "the lease is not about to end", show_lease)
@@ -281,10 +289,9 @@ def bound_by_promise(view: View) -> bool:
     _show_refusals,
 )
 def members_agree(view: View) -> bool:
-    """Every member that could take over has just promised not to: `failover.failsafe`."""
-    return (
-        view.cluster is None and view.lease.held and view.failsafe_answers is not None and not view.failsafe_answers.refused
-    )
+    """Every member that could take over has just promised not to. `failover.failsafe` proves that this is enough."""
+    all_have_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
+    return view.cluster is None and view.lease.held and all_have_promised
 
 
 # --- synchronous replication ------------------------------------------------------------------------------------------
@@ -316,9 +323,9 @@ def commits_need_replay(view: ReadView) -> bool:
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: ReadView) -> bool:
     """A reinitialization does not count: the gate `irreversible` asks for its release, and has no time limit."""
-    requested = view.member_request is not None and not isinstance(view.member_request, ReinitRequest)
-    needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
-    return view.server.phase is Phase.STANDBY and (requested or needed)
+    stop_requested = view.member_request is not None and not isinstance(view.member_request, ReinitRequest)
+    restart_needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
+    return view.server.phase is Phase.STANDBY and (stop_requested or restart_needed)
 
 
 # --- the data -------------------------------------------------------------------------------------------------------
@@ -326,9 +333,10 @@ def about_to_stop(view: ReadView) -> bool:
 
 @fact("the standby here may have stale data of the last primary", "the server is not a standby that may have stale data")
 def unverified_standby(view: ReadView) -> bool:
-    """Only under an earlier agent's lock."""
-    starts = view.server.phase is Phase.STARTING and view.server.standby_signal
-    return (standby(view) or starts) and not view.server.to_recover and lease_unconfirmed(view) and own_data.unverified(view)
+    """This holds only while the leader lock names this member and is not on this agent's lease."""
+    starts_as_standby = view.server.phase is Phase.STARTING and view.server.standby_signal
+    is_ordinary_standby = (standby(view) or starts_as_standby) and not view.server.to_recover
+    return is_ordinary_standby and lease_unconfirmed(view) and own_data.unverified(view)
 
 
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)
@@ -362,14 +370,14 @@ def rebuild_allowed(view: View) -> bool:
     return _why_no_rebuild(view) is None
 
 
-# --- handing over --------- --------------------------------------------------------------------------------------------
+# --- handing over -----------------------------------------------------------------------------------------------------
 
 
 @fact("this member is handing over", "this member is not handing over")
 def handing_over(view: View) -> bool:
-    """Not while the server is down for a moment within another job, such as a restart."""
-    job = view.job
-    return failover_requests.handing_over(view) and (job is None or job.ended or isinstance(job.job, Stop))
+    """This does not hold while another job, such as a restart, has stopped the server for a moment."""
+    another_job_runs = view.running is not None and not isinstance(view.running.job, Stop)
+    return failover_requests.handing_over(view) and not another_job_runs
 
 
 @fact(
