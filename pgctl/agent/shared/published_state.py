@@ -4,6 +4,7 @@ Each part is one reference that is replaced as a whole. So readers never lock, n
 immutable values.
 """
 
+import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -89,6 +90,7 @@ class PublishedState:
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
         self._awaiting: deque[Callable[[View], None]] = deque(maxlen=_MOST_AWAITING)
+        self._sleepers: dict[threading.Event, Callable[[View], object]] = {}
         self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answers."""
         self.alerts: Mapping[str, object] | None = None
@@ -103,6 +105,18 @@ class PublishedState:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
         self._snapshot = _with_view(self._snapshot, view)
         self._notify()
+        self._wake_sleepers()
+
+    def wake_when(self, condition: Callable[[View], object], event: threading.Event) -> None:
+        """Sets the event once the published view meets the condition. The loop tests that, so it must do no I/O."""
+        self._sleepers[event] = condition
+        self._wake_sleepers()
+
+    def _wake_sleepers(self) -> None:
+        for event, condition in self._sleepers.copy().items():
+            if condition(self.last_view):
+                self._sleepers.pop(event, None)
+                event.set()
 
     def after_view(self, view: View, deliver: Callable[[View], None]) -> None:
         """Calls `deliver`, in any thread, once a later view than this one is published."""
@@ -144,6 +158,11 @@ class PublishedState:
     def last_view(self) -> View:
         """The view that was published last."""
         return self._snapshot.view
+
+    @property
+    def last_cluster(self) -> Cluster | None:
+        """The last successful reading of the DCS. Unlike `read`, this does not check the server's process."""
+        return self._snapshot.cluster
 
     def read(self) -> AgentSnapshot:
         """Everything that is published now.

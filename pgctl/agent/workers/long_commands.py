@@ -8,6 +8,7 @@ from typing import NamedTuple
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
+from pgctl.ha.types.view import View
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
@@ -42,6 +43,8 @@ class LongCommands:
         self._turns = {answer: threading.Lock() for answer in self._answers.values()}
         self._threads: list[threading.Thread] = []
         self._stopped = threading.Event()
+        self._alarms: list[threading.Event] = []
+        """Each event ends the sleep of one piece of periodic work."""
 
     def begin(self, command: Command) -> Reply | None:
         """Starts the command, which is answered when it is done. Returns a refusal if too many are running."""
@@ -54,17 +57,32 @@ class LongCommands:
             return Reply(503, f"the command could not start: {error}")
         return None
 
-    def repeat(self, seconds: float, work: Callable[[], object]) -> None:
-        """Calls `work` periodically, and waits `seconds` before each call."""
+    def repeat(self, seconds: float, work: Callable[[], object], *, needed: Callable[[View], object] | None = None) -> None:
+        """Calls `work` periodically, and waits `seconds` before each call.
+
+        While the loop's views say that it is not `needed`, its thread sleeps. Before that it is called once more, so
+        that it can clean up.
+        """
+        alarm = threading.Event()
+        self._alarms.append(alarm)
 
         def run() -> None:
             while not self._stopped.wait(seconds):
+                view = self.services.published_state.last_view
                 try:
                     work()
+                    if needed is not None and not needed(view):
+                        self._sleep_until(needed, alarm)
                 except Exception:
                     log.exception("an unexpected error in periodic work")
 
         self.start("now and then", run)
+
+    def _sleep_until(self, condition: Callable[[View], object], alarm: threading.Event) -> None:
+        alarm.clear()
+        if not self._stopped.is_set():
+            self.services.published_state.wake_when(condition, alarm)
+            alarm.wait()
 
     def stopped(self) -> bool:
         """Whether the agent is stopping, so that running work must end."""
@@ -73,6 +91,8 @@ class LongCommands:
     def stop(self, longest: Seconds) -> None:
         """Cancels all running work and its programs, and waits `longest` for that."""
         self._stopped.set()
+        for alarm in tuple(self._alarms):
+            alarm.set()
         until = self.clock.now() + longest
         for thread in self._threads:
             thread.join(max(0.0, until - self.clock.now()))

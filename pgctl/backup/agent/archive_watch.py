@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup.postgresql import archive_holes
+from pgctl.ha.types.view import View
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
@@ -51,13 +52,17 @@ class Watch:
         if due and archive_holes.archive_history(instance, timeline):
             self._history_archived = wanted
 
-    def standby(self, instance: Instance) -> None:
-        """With `archive_mode = always` the server's own archiver does this. Raises ServerError."""
+    def standby(self, instance: Instance) -> bool:
+        """Archives what this server has left behind as a primary, and returns whether there was any. Raises ServerError.
+
+        With `archive_mode = always` the server's own archiver does this.
+        """
         self._history_due = 0.0
         names = archive_holes.left_behind(instance)
         due = names and not archive.always(instance.options.parameters) and self._attempt(instance)
         if due and archive_holes.archive_left_behind(instance, names):
             self._failures, self._due = 0, 0.0
+        return bool(names)
 
     def _attempt(self, instance: Instance) -> bool:
         """Whether the next attempt is due. The pause after each is twice the one before."""
@@ -70,21 +75,30 @@ class Watch:
 
 def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
     state = Watch()
+    finished: object = None  # a standby with nothing left behind gets no more until its run or its timeline changes
 
     def poll() -> None:
+        nonlocal finished
+        finished = None
+        view = runner.services.published_state.last_view
         if not runner.server.is_running():
             return
         instance = replace(runner.server.configured(), cancelled=runner.stopped)
         try:
             if (instance.data_dir / "standby.signal").exists():
-                state.standby(instance)
+                if not state.standby(instance) and view.server.phase is Phase.STANDBY:
+                    finished = _circumstances(view)
             elif is_leader():
                 state.primary(instance)
         except ServerError as error:
             if not runner.stopped():
                 log.warning("could not complete the WAL archive: %s", error)
 
-    runner.repeat(_EVERY, poll)
+    runner.repeat(_EVERY, poll, needed=lambda view: _circumstances(view) != finished)
+
+
+def _circumstances(view: View) -> object:
+    return view.server.phase, view.server.postmaster, view.server.timeline
 
 
 def with_hole(state: ServerState, data_dir: Path) -> ServerState:

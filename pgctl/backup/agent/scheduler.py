@@ -9,11 +9,12 @@ import threading
 from collections.abc import Callable
 
 from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.backup import repository
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_checks import Checks
 from pgctl.backup.agent.repository_handle import RepositoryHandle
 from pgctl.backup.agent.runs import Runs
-from pgctl.ha.types.view import was_read
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.backup import Ordinal
 
 _TICK = 1.0
@@ -36,5 +37,11 @@ def start(runner: LongCommands, _is_leader: Callable[[], bool]) -> None:
                 runner.repeat(_TICK, work.tick)
         checks.tick()
 
-    runner.repeat(_TICK, Runs(first, turn, None).tick)
-    runner.repeat(_TICK, tick)
+    runner.repeat(_TICK, Runs(first, turn, None).tick, needed=_has_repository)
+    runner.repeat(_TICK, tick, needed=_has_repository)
+
+
+def _has_repository(view: View) -> bool:
+    """Returns whether backups are on, or the DCS still has the state of a repository that was turned off."""
+    has_state = was_read(view) and any(view.cluster.backup.of(ordinal).repository for ordinal in Ordinal)
+    return has_state or bool(repository.in_use(view.settings))

@@ -2,15 +2,18 @@
 
 import queue
 import threading
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Instant
+from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread
 
 PATH = "/work"
@@ -91,3 +94,27 @@ def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
     asked = Asked({})
     assert asked.begin(PATH).status == 503
     asked.commands.stop(PATIENCE)
+
+
+def test_periodic_work_sleeps_while_it_is_not_needed_and_still_ends_with_the_agent():
+    clock, calls, asleep = FakeClock(), queue.Queue(), queue.Queue()
+
+    class Observed(PublishedState):
+        def wake_when(self, condition, event):
+            super().wake_when(condition, event)
+            asleep.put(threading.current_thread())
+
+    published = Observed("demo", snapshots.host(), clock.now(), clock.wall(), None, None)
+    commands = LongCommands(SimpleNamespace(server=None, clock=clock, published_state=published), {}, None)
+    commands.repeat(0, lambda: calls.put(published.last_view.hazard), needed=lambda view: view.hazard)
+    thread = asleep.get(timeout=PATIENCE)
+    assert [calls.get_nowait()] == [""] and calls.empty(), "the first call may clean up"
+
+    published.set_view(replace(published.last_view, hazard="some"))
+    assert calls.get(timeout=PATIENCE) == "some"
+    published.set_view(replace(published.last_view, hazard=""))
+    asleep.get(timeout=PATIENCE)
+    assert list(calls.queue)[-1] == ""
+
+    commands.stop(PATIENCE)
+    assert not thread.is_alive()
