@@ -1,29 +1,25 @@
 """Inspects the server and probes the proxies, in a thread of its own, and publishes what it finds."""
 
 import threading
-from contextlib import suppress
 
 from pgctl.agent.inspection import examiner
 from pgctl.agent.inspection.examiner import Examiner
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import updates
-from pgctl.ha.types.view import View
 from pgctl.model import hazards, health
 from pgctl.model import inspection as inspections
 from pgctl.model.cluster import Cluster
 from pgctl.model.inspection import Inspection, ProxyProbe
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, Postmaster
+from pgctl.model.server import Phase
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT, Proxy
-from pgctl.postgresql.sql import connection, inspection
 from pgctl.primitives import net
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
 EVERY = 3.0
-_UNASKED, _ASKED = 30.0, 0.5
-"""Seconds for which a reading of the catalogs is good, and one of a primary's for a request. A restart ends that."""
+_CATALOGS_GOOD_FOR = 0.5
+"""Seconds for which a primary's catalogs are not read again for a request."""
 _TRIALS_GOOD_FOR = 1.0
 """Seconds for which trials are not repeated for a request, so that no client can flood the servers with sessions."""
 _COMPARE_EVERY, _COMPARE_PROXIES_EVERY = 60.0, 15.0
@@ -40,8 +36,7 @@ class Inspector:
         self._examining = threading.Lock()
         self._repeated_at = -_TRIALS_GOOD_FOR
         self._is_repeating = False
-        self._catalogs = Inspection()
-        self._read: tuple[Postmaster | None, float] = None, 0.0
+        self._catalogs_read_at = -_CATALOGS_GOOD_FOR
         self._hazard = ""
         self._compared: tuple[object, float] = None, 0.0
         self._probed = ProxyProbe()
@@ -52,9 +47,7 @@ class Inspector:
         services.published_state.repeat_trials = self._repeat_trials
 
     def poll(self) -> None:
-        published = self._services.published_state
-        cluster = published.read().cluster
-        self._read_catalogs(published.last_view, _UNASKED)
+        cluster = self._services.published_state.last_cluster
         self._proxy = self._probe(cluster)
         self._held_address = self._held_address[1], _holds_address(cluster)
         with self._examining:
@@ -76,7 +69,7 @@ class Inspector:
 
     def _examine(self, *, requested: bool) -> None:
         published = self._services.published_state
-        cluster = published.read().cluster
+        cluster = published.last_cluster
         self._examiner.examine(published.last_view, cluster, everything=requested)
         before, self._hazard = self._hazard, self._compare(cluster, requested=requested)
         self._publish()
@@ -84,9 +77,7 @@ class Inspector:
             self._services.wakeup.set()
 
     def _findings(self) -> Inspection:
-        examined, catalogs = self._examiner.findings(), self._catalogs
-        collations = {**examined.collations, **catalogs.collations}
-        return examined._replace(subscriptions=catalogs.subscriptions, collations=collations, proxy=self._proxy)
+        return self._examiner.findings()._replace(proxy=self._proxy)
 
     def _publish(self) -> None:
         published = self._services.published_state
@@ -103,24 +94,12 @@ class Inspector:
         """Runs in a thread of the REST API, so that `pgctl status` shows a subscription as it is now."""
         published = self._services.published_state
         self._publish()  # the request may wait neither for the catalogs nor for the end of its trials
-        if published.last_view.server.phase is Phase.PRIMARY:
-            self._read_catalogs(published.last_view, _ASKED)
+        view, clock = published.last_view, self._services.clock
+        is_due = clock.now() - self._catalogs_read_at >= _CATALOGS_GOOD_FOR
+        if is_due and view.server.phase is Phase.PRIMARY and examiner.is_askable(view):
+            self._examiner.renew_catalogs()
+            self._catalogs_read_at = clock.now()
             self._publish()
-
-    def _read_catalogs(self, view: View, good_for: float) -> None:
-        """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news.
-
-        An error that lasts, such as that of a missing locale, is reported by the trial of its database.
-        """
-        postmaster, read_at = self._read
-        is_due = postmaster != view.server.postmaster or self._services.clock.now() - read_at >= good_for
-        if not is_due or not examiner.is_askable(view):
-            return
-        instance = self._services.server.configured()
-        deadline = instance.after(2 * _WITHIN)
-        with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_WITHIN) as conn:
-            self._catalogs = inspection.read(conn, deadline)
-        self._read = view.server.postmaster, self._services.clock.now()
 
     def _compare(self, cluster: Cluster | None, *, requested: bool) -> str:
         """This member's hazard. The last one stays while no leader answers: that is when an election needs it.
@@ -132,7 +111,7 @@ class Inspector:
             return self._hazard
         if leader.name == services.name:
             return ""
-        own = inspections.to_mapping(self._findings())
+        own = self._findings()
         (last, at), now = self._compared, services.clock.now()
         good_for = _COMPARE_PROXIES_EVERY if cluster.settings.proxy else _COMPARE_EVERY
         if last == (leader.name, own) and now - at < good_for and not self._hazard and not requested:
@@ -142,7 +121,8 @@ class Inspector:
         if not answer.reachable:
             return self._hazard
         self._compared = (leader.name, own), now
-        return hazards.find(cluster, PeerStatus(services.name, True, body={"pgctl": own}), answer) or ""
+        own_status = PeerStatus(services.name, True, body={"pgctl": inspections.to_mapping(own)})
+        return hazards.find(cluster, own_status, answer) or ""
 
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:
         """A failure counts from its second time under one primary, so that a switchover or a reload is none."""

@@ -18,8 +18,9 @@ from pgctl.model.quotes import Quote
 from pgctl.model.server import Phase
 from pgctl.model.trials import Failure
 from pgctl.postgresql.sql import connection, inspection
+from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 _OWN_EVERY = 60.0
 """Seconds between two visits to the databases, and between two checks of the files."""
@@ -52,7 +53,7 @@ class _Schedule:
 
 
 class Examiner:
-    """One thread at a time may call `examine`. Any thread may call `findings`."""
+    """One thread at a time may call `examine`. Any thread may call `findings` and `renew_catalogs`."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
@@ -60,6 +61,7 @@ class Examiner:
         self._trials = TrialRunner()
         self._soundness = Soundness()
         self._quotes: tuple[Quote, ...] = ()
+        self._catalogs = Inspection()
         self._has_tried = False
         self._own_schedule = _Schedule()
         self._login_schedule = _Schedule()
@@ -68,8 +70,10 @@ class Examiner:
         """Returns what the last examinations have found."""
         databases = tuple(self._trials.databases.values())
         diagnosis = self._soundness.diagnosis
+        catalogs = self._catalogs
         return Inspection(
-            collations={name: version for each in databases for name, version in each.collations.items()},
+            subscriptions=catalogs.subscriptions,
+            collations={name: version for each in (*databases, catalogs) for name, version in each.collations.items()},
             unlogged_tables=tuple(name for each in databases for name in each.unlogged_tables)[:3],
             failures=self._trials.failures if self._has_tried else None,
             damaged_pages=diagnosis.damaged_pages,
@@ -96,18 +100,32 @@ class Examiner:
             self._try_others(view, others)
             self._login_schedule.done(circumstances, clock.now() + _pause(before, self._trials.failed_logins))
 
+    def renew_catalogs(self) -> None:
+        """Reads the subscriptions, and the collations of the databases, ahead of the next examination."""
+        instance = self._services.server.configured()
+        deadline = instance.after(2 * _QUERY_WITHIN)
+        with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_QUERY_WITHIN) as conn:
+            self._read_catalogs(conn, deadline)
+
+    def _read_catalogs(self, conn: Connection, deadline: Instant) -> None:
+        """Keeps the last findings if that fails. The trial of its database reports a lasting error, such as of a locale."""
+        with suppress(ServerError):
+            self._catalogs = inspection.read(conn, deadline)
+
     def _examine_own_server(self) -> None:
+        """Uses one session for all that it can, because a login costs more than the queries."""
         instance = self._services.server.configured()
         self._soundness.check_files(instance)
         deadline = instance.after(_DATABASES_WITHIN)
-        names = None
+        # The cycles report a server that gives the agent no session.
         with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_QUERY_WITHIN) as conn:
+            self._read_catalogs(conn, deadline)
             names = inspection.databases(conn, deadline)
-            self._soundness.read_statistics(conn, deadline)
-        self._soundness.check_own_pages(instance, self._log.take_suspect_pages())
-        if names is not None:  # the cycles report a server that gives the agent no session
-            self._trials.try_databases(instance, names, deadline)
+            with suppress(ServerError):
+                self._soundness.read_statistics(conn, deadline)
+            self._trials.try_databases(instance, names, deadline, conn)
             self._has_tried = True
+        self._soundness.check_own_pages(instance, self._log.take_suspect_pages())
 
     def _try_others(self, view: View, others: list[Member]) -> None:
         """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""

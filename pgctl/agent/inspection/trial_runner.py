@@ -10,6 +10,7 @@ from pgctl.model.server_config import Upstream
 from pgctl.model.trials import Failure, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
+from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
@@ -42,8 +43,13 @@ class TrialRunner:
         """Returns the failures by trial and member."""
         return self._of_logins
 
-    def try_databases(self, instance: Instance, names: tuple[str, ...], deadline: Instant) -> None:
-        """Visits as many databases as is cheap: those that have failed, then new ones, then the others in turn."""
+    def try_databases(
+        self, instance: Instance, names: tuple[str, ...], deadline: Instant, session: Connection | None = None
+    ) -> None:
+        """Visits as many databases as is cheap: those that have failed, then new ones, then the others in turn.
+
+        `session` has just been opened in the agent's own database, which then needs no other.
+        """
         read = {name: self.databases[name] for name in names if name in self.databases}
         failures = {name: self._of_databases[name] for name in names if self._of_databases.get(name)}
         waited = {name: place for place, name in enumerate(self._turns)}
@@ -55,7 +61,9 @@ class TrialRunner:
                 break
             visited.append(name)
             with suppress(ServerError):
-                inspection, failed = trials.try_database(instance, name, deadline)
+                inspection, failed = trials.try_database(
+                    instance, name, deadline, session if name == instance.section.database else None
+                )
                 failures[name] = tuple(_cleaned(instance, failure) for failure in failed)
                 if inspection is not None:
                     read[name] = inspection

@@ -3,6 +3,7 @@
 import os
 import re
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 
 import pgctl
@@ -11,9 +12,16 @@ import pgctl
 def installed_version(package: str = pgctl.__file__) -> str:
     """The release that a new agent would run; empty if that cannot be read, as in the middle of an update."""
     with suppress(OSError, ValueError):
-        if found := re.search(r'^__version__ = "(.+)"$', Path(package).read_text(encoding="utf-8"), re.MULTILINE):
-            return found[1]
+        status = os.stat(package)
+        return _version_in(package, (status.st_ino, status.st_size, status.st_ctime_ns))
     return ""
+
+
+@lru_cache(maxsize=1)
+def _version_in(package: str, _stamp: object) -> str:
+    """Reads the file only if its stamp has changed."""
+    assignment = re.search(r'^__version__ = "(.+)"$', Path(package).read_text(encoding="utf-8"), re.MULTILINE)
+    return assignment[1] if assignment else ""
 
 
 def is_replaced(pid: int) -> bool:

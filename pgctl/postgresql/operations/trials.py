@@ -5,6 +5,7 @@ starting or stopping.
 """
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 from pgctl.model.inspection import Inspection
@@ -34,10 +35,18 @@ _LIBRARY_PLACES = "SELECT setting, current_setting('dynamic_library_path') FROM 
 _EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
 
 
-def try_database(instance: Instance, name: str, deadline: Instant) -> tuple[Inspection | None, tuple[Failure, ...]]:
-    """Opens a session in a database. Returns what `inspection.read_database` reads, if it could, and the failures."""
+def try_database(
+    instance: Instance, name: str, deadline: Instant, session: Connection | None = None
+) -> tuple[Inspection | None, tuple[Failure, ...]]:
+    """Opens a session in a database, unless the caller has just done so.
+
+    Returns what `inspection.read_database` reads, if it could, and the failures.
+    """
     try:
-        with connection.local(instance, "inspection", deadline, database=name, timeout=_WITHIN) as conn:
+        with ExitStack() as stack:
+            conn = session or stack.enter_context(
+                connection.local(instance, "inspection", deadline, database=name, timeout=_WITHIN)
+            )
             return inspection.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
     except (SessionRefused, QueryFailed) as error:
         if error.sqlstate.startswith(_NOT_OF_CLIENTS):

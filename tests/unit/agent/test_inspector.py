@@ -21,7 +21,7 @@ class Standby(Inspector):
         section = PostgresSection("/nonexistent")
         self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
         super().__init__(self.services)
-        self._catalogs = Inspection(collations={"de_DE": "2.41"})
+        self._examiner._catalogs = Inspection(collations={"de_DE": "2.41"})
 
     def hazard(self, leader, version=None, **own):
         """After a poll in which that leader answers with that version, or not at all."""
