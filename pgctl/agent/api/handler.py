@@ -230,13 +230,13 @@ class RequestHandler:
         return str(self._published_state.last_view.me)
 
     def _with_members(self, request: HttpRequest, requester: Requester) -> HttpRequest:
-        cluster = self._published_state.read().cluster
+        cluster = self._published_state.last_cluster
         heard = NO_ANSWERS if cluster is None else self._members.hear(cluster, self._me)
         return replace(request, heard=heard, may=self._may(requester))
 
     def _try_candidates(self, switchover: Mapping[str, object]) -> None:
         """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current."""
-        cluster = self._published_state.read().cluster
+        cluster = self._published_state.last_cluster
         if cluster is None or switchover.get("allow_hazard") or switchover.get("scheduled_at"):
             return
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
@@ -257,7 +257,7 @@ class RequestHandler:
 
     def _hand_on(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
         """Forwards a command to another member, which checks it again."""
-        cluster = self._published_state.read().cluster
+        cluster = self._published_state.last_cluster
         member = cluster.member(name) if cluster is not None else None
         if member is None or not member.api_url:
             return Reply(404, f"{name} is no member whose API is known")

@@ -8,12 +8,13 @@ Source: HAProxy 2.6, Configuration Manual, "http-check send-state".
 """
 
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 from pgctl.agent.api import routes, waits
 from pgctl.agent.api.routes import HttpRequest
 from pgctl.agent.api.validation.request import Refused
-from pgctl.agent.api.waits import Steps
+from pgctl.agent.api.waits import Resume, Steps, Wait
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, parse_seconds
@@ -32,36 +33,73 @@ def believed_status(header: str) -> int | None:
     return 503 if state.startswith("DOWN") else _STATUS.get(state)
 
 
+@dataclass(eq=False)
+class _Check:
+    request: HttpRequest
+    believed: int | None
+    resume: Resume | None = None
+
+    def wake(self) -> None:
+        if self.resume is not None:
+            self.resume()
+
+
 class HeldChecks:
-    """Only the server's thread uses it."""
+    """Only the server's thread uses it.
+
+    The oldest check watches for news, and wakes those that it concerns. So more hosts cost hardly more.
+    """
 
     def __init__(self, published_state: PublishedState, clock: Clock) -> None:
         self._published_state = published_state
         self._clock = clock
+        self._checks: list[_Check] = []
         self._view = published_state.last_view
         self._next_look = Instant(0)
         self._statuses: dict[object, int] = {}
-        """The answers for `_view`, until `_next_look`. All hosts ask the same, so more of them cost hardly more."""
+        """The answers for `_view`, until `_next_look`. All hosts ask the same."""
 
     def hold(self, request: HttpRequest, header: str) -> Steps[None]:
         """Returns when the check is to be answered. Raises Refused if its `wait` is no duration."""
         try:
-            until = self._clock.now() + min(_LONGEST, parse_seconds(request.query["wait"]))
+            until = Instant(self._clock.now() + min(_LONGEST, parse_seconds(request.query["wait"])))
         except ValueError as error:
             raise Refused(400, f"wait: {error}") from error
-        believed = believed_status(header)
-        while self._clock.now() < until and self._recent_status(request) == believed:
-            after_view = partial(self._published_state.after_view, self._view)
-            with suppress(TimeoutError):
-                yield from waits.delivery(after_view, Instant(min(until, self._next_look)))
+        check = _Check(request, believed_status(header))
+        self._checks.append(check)
+        try:
+            self._look()
+            while self._clock.now() < until and not self._has_news(check):
+                with suppress(TimeoutError):
+                    yield from self._wait(check, until)
+                self._look()
+        finally:
+            was_watching = check is self._checks[0]
+            self._checks.remove(check)
+            if was_watching and self._checks:
+                self._checks[0].wake()
 
-    def _recent_status(self, request: HttpRequest) -> int:
+    def _wait(self, check: _Check, until: Instant) -> Steps[None]:
+        if check is self._checks[0]:
+            after_view = partial(self._published_state.after_view, self._view)
+            yield from waits.delivery(after_view, min(until, self._next_look))
+        else:
+            yield Wait(until, begin=partial(setattr, check, "resume"))
+
+    def _look(self) -> None:
+        """Renews the answers if they may be outdated, and wakes the checks for which they are news."""
         view, now = self._published_state.last_view, self._clock.now()
-        if view is not self._view or now >= self._next_look:
-            self._view = view
-            self._next_look = Instant(now + _LOOK_EVERY)
-            self._statuses.clear()
+        if view is self._view and now < self._next_look:
+            return
+        self._view = view
+        self._next_look = Instant(now + _LOOK_EVERY)
+        self._statuses.clear()
+        for check in filter(self._has_news, self._checks):
+            check.wake()
+
+    def _has_news(self, check: _Check) -> bool:
+        request = check.request
         question = (request.path, *request.query.items())
         if question not in self._statuses:
-            self._statuses[question] = routes.check_status(request, self._published_state.read(), now)
-        return self._statuses[question]
+            self._statuses[question] = routes.check_status(request, self._published_state.read(), self._clock.now())
+        return self._statuses[question] != check.believed

@@ -40,3 +40,18 @@ def test_a_held_check_ends_with_a_change_or_in_time(timed: Site, end: str, answe
         else:
             timed.pass_time(16)
         assert reply(wire)[0] == answer
+
+
+def test_each_of_many_checks_gets_its_own_news_also_after_the_oldest_has_ended(timed: Site) -> None:  # noqa: F811
+    other_role = check("DOWN").replace(b"/primary", b"/standby-leader")
+    with timed.connect() as oldest, timed.connect() as unconcerned, timed.connect() as concerned:
+        for wire, request in ((oldest, check("UP", "wait=4s")), (unconcerned, other_role), (concerned, check("UP"))):
+            wire.sendall(request)
+            timed.pass_time(1)
+            timed.lead()
+        timed.pass_time(2)
+        assert reply(oldest)[0] == 200
+        timed.lease.give_up()
+        timed.pass_time(1)
+        assert reply(concerned)[0] == 503
+        assert select.select([unconcerned], [], [], 0)[0] == []
