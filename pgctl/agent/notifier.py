@@ -9,6 +9,8 @@ from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.ha.types.view import View
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values.setting_types import Notify
 from pgctl.postgresql import run
 from pgctl.primitives import net
@@ -17,12 +19,18 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.verdict import alerts, heartbeat, receivers
 from pgctl.verdict.alerts import Alert, Alerting
-from pgctl.verdict.reading import Reading
+from pgctl.verdict.reading import Reading, own_fields
 
 log = logging.getLogger(__name__)
 
 POLL_EVERY = 5.0
+_ANSWER_WITHIN = Seconds(1.0)
 _DELIVER_WITHIN = Seconds(10.0)
+
+
+def is_needed(view: View) -> bool:
+    """Returns whether the setting `notify` is set, or may be: until the DCS has been read, that is unknown."""
+    return view.settings.notify is not None or view.last_read is None
 
 
 class Notifier:
@@ -52,7 +60,7 @@ class Notifier:
 
     def _beat(self, url: str) -> None:
         began = self._services.clock.now()
-        if not heartbeat.falls_to(self._services.name, self._read(self._members)):
+        if self._leader_beats() or not heartbeat.falls_to(self._services.name, self._read(self._members)):
             self._beat_failure = ""
             return
         try:
@@ -67,8 +75,10 @@ class Notifier:
     def _alert(self, target: Notify) -> None:
         services = self._services
         if not (target.url or target.command):
-            unread = services.published_state.read().cluster is None
+            unread = services.published_state.last_cluster is None
             self._state = Alerting(restarted=unread)
+            return
+        if self._sender_is_calm():
             return
         self._state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
         if alert is not None:
@@ -97,9 +107,27 @@ class Notifier:
         self._publish(target)
         return {"sent": True, "answers": answers}
 
+    def _sender_is_calm(self) -> bool:
+        answer = self._ask(alerts.relied_on(self._state), schema.DETAILED_FOR_POLLS)
+        return answer is not None and alerts.confirms_calm(self._state, answer)
+
+    def _leader_beats(self) -> bool:
+        """Returns whether another member is the leader and runs pgctl's agent, so that the heartbeat falls to that one."""
+        view = self._services.published_state.last_view
+        answer = self._ask(view.cluster.leader_name) if view.cluster is not None and view.another_leads else None
+        return answer is not None and bool(own_fields(answer))
+
+    def _ask(self, name: str | None, path: str | None = None) -> PeerStatus | None:
+        """Polls one member. Returns None unless the last cycle has found it in the DCS, and its host answering."""
+        view = self._services.published_state.last_view
+        member = view.cluster.member(name) if view.cluster is not None and name else None
+        if member is None or not member.api_url or name in view.silent:
+            return None
+        return self._services.client.status([(member.name, member.api_url)], budget=_ANSWER_WITHIN, path=path)[0]
+
     def _read(self, members: Members) -> Reading:
         published, clock = self._services.published_state, self._services.clock
-        cluster = published.read().cluster
+        cluster = published.last_cluster
         heard = members.hear(cluster, self._services.name) if cluster is not None else NO_ANSWERS
         return overview.reading(published.read(), heard, clock.now(), clock.wall())
 

@@ -4,6 +4,9 @@ Alerts must also work without a leader and without the DCS, so they depend on ne
 judges the cluster. Each publishes a record of what has been reported, and adopts a later record from any other member. The
 sender is chosen from the members that answer, by what they publish, so all of them choose the same one.
 
+While the sender finds nothing wrong, the others poll only the sender, so that an idle member's work does not grow with the
+cluster. They judge for themselves again from the first poll at which the sender reports anything else, or does not answer.
+
 An alert is sent at least once. A partition can repeat it, and so can the loss of a sender just after it has sent.
 
 A *trouble* is a finding that needs a person, or the level `down` or `unknown`.
@@ -16,6 +19,7 @@ from typing import NamedTuple
 
 from pgctl.model import event_text
 from pgctl.model.events import Event
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
 from pgctl.verdict import judge
@@ -66,6 +70,8 @@ class Alerting(NamedTuple):
     troubles: Mapping[str, float] = MappingProxyType({})
     """This maps each present trouble to the time at which it began."""
     is_sender: bool = False
+    first_member: str = ""
+    """This member was the first in line to send, when all were last polled."""
 
 
 class Alert(NamedTuple):
@@ -100,7 +106,8 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
 
     was_sender = state.is_sender
     state = state._replace(reads_dcs=reading.cluster is not None)
-    state = state._replace(is_sender=_is_sender(me, {**others, me: state}))
+    members = {**others, me: state}
+    state = state._replace(is_sender=_is_sender(me, members), first_member=_first_in_line(members))
     if not state.is_sender or now < state.retry_at:
         return state, None
 
@@ -115,6 +122,24 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
         return _with_record(state, record, now), None
     text = _with_restart_notice(_text(verdict, me), state.record, reading.scope)
     return state, Alert(verdict.level, reading.scope, text, record)
+
+
+def relied_on(state: Alerting) -> str | None:
+    """Returns the member whose answer may spare this one the next `step`. The sender, and a member in doubt, have none."""
+    return state.first_member if state.first_member and not state.is_sender and _is_calm(state) else None
+
+
+def confirms_calm(state: Alerting, answer: PeerStatus) -> bool:
+    """Returns whether the member that this one relies on still sends the alerts, and has found nothing new."""
+    published = json_values.fields(own_fields(answer).get("alerts"))
+    return json_values.flag(published.get("calm")) and _from_mapping(published).record == state.record
+
+
+def _is_calm(state: Alerting) -> bool:
+    """Returns whether the cluster is healthy, that is on record, and this member could report a change."""
+    is_pending = bool(state.troubles) or state.worse_since is not None or state.better_since is not None
+    is_on_record = state.record.level is Level.HEALTHY and state.record.failover is not None
+    return is_on_record and not is_pending and state.reads_dcs and not state.failure
 
 
 def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
@@ -139,7 +164,7 @@ def trial(me: str, reading: Reading) -> Alert:
 def to_mapping(state: Alerting) -> dict[str, object]:
     """Returns the part of the state that a member publishes in its detailed status."""
     record = state.record._asdict() | {"findings": sorted(state.record.findings)}
-    return {**record, "reads_dcs": state.reads_dcs, "failure": state.failure}
+    return {**record, "reads_dcs": state.reads_dcs, "failure": state.failure, "calm": _is_calm(state)}
 
 
 def _from_mapping(published: Mapping[str, object]) -> Alerting:
@@ -168,17 +193,21 @@ def _states_of_others(reading: Reading, me: str) -> dict[str, Alerting]:
     return states
 
 
-def _is_sender(me: str, members: Mapping[str, Alerting]) -> bool:
-    """Returns whether it is this member's turn to send.
-
-    A member whose deliveries work goes first, and then one that reads the DCS, because it knows more. If no member can
-    deliver, all those that know as much as the first one keep trying.
-    """
+def _first_in_line(members: Mapping[str, Alerting]) -> str:
+    """A member whose deliveries work goes first, and then one that reads the DCS, because it knows more."""
 
     def rank(name: str) -> tuple[bool, bool, str]:
         return bool(members[name].failure), not members[name].reads_dcs, name
 
-    first = min(members, key=rank)
+    return min(members, key=rank)
+
+
+def _is_sender(me: str, members: Mapping[str, Alerting]) -> bool:
+    """Returns whether it is this member's turn to send.
+
+    If no member can deliver, all those that know as much as the first one keep trying.
+    """
+    first = _first_in_line(members)
     all_have_failed = bool(members[first].failure)
     knows_as_much = members[me].reads_dcs or not members[first].reads_dcs
     return first == me or (all_have_failed and knows_as_much)
