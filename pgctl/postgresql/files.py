@@ -37,15 +37,21 @@ def writing(path: Path) -> Iterator[None]:
 
 def read_text(path: Path) -> str | None:
     """The content, or None when the file is absent. Raises ServerError."""
-    with explained(f'could not read "{path}"'), suppress(FileNotFoundError):
-        return path.read_text("utf-8", "surrogateescape")
-    return None
+    try:
+        with open(path, "rb", buffering=0) as file:  # each cycle reads twenty files, and text mode costs twice as much
+            text = file.readall().decode("utf-8", "surrogateescape")
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise ServerError(f'could not read "{path}"', detail=error.strerror or str(error)) from error
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_own(path: Path, newest: int = 1) -> str | None:
     """As `read_text`, for a file in a format of pgctl's own. Raises ServerError also for a version after `newest`."""
     text = read_text(path)
-    file_versions.check_text(path, text or "", newest)
+    if text:
+        file_versions.check_text(path, text, newest)
     return text
 
 
@@ -138,8 +144,7 @@ def is_empty(data_dir: Path) -> bool:
 
 def beside(data_dir: Path, what: str) -> Path:
     """`<data_dir>.<what>`, on the same file system."""
-    place = data_dir.resolve()
-    return place.with_name(f"{place.name}.{what}")
+    return Path(f"{os.path.realpath(data_dir)}.{what}")
 
 
 def dated(name: str, now: Wall) -> str:

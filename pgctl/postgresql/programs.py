@@ -37,19 +37,21 @@ def of_data(instance: Instance) -> str:
     """For `Instance.find_programs`: the directory of the binaries of the data's version, or the configured one."""
     with suppress(ServerError):
         if major := files.known_major(instance.data_dir):
-            return with_major(instance, major).section.bin_dir
+            return _directory_of(instance, major)
     return instance.section.bin_dir
 
 
 def with_major(instance: Instance, major: int) -> Instance:
-    """The instance with binaries of this major version, or with the configured ones while there are none.
+    """The instance with binaries of this major version, or with the configured ones while there are none."""
+    return instance.with_programs(_directory_of(instance, major))
 
-    Once found they are looked for again only when the configured binaries are replaced.
-    """
+
+def _directory_of(instance: Instance, major: int) -> str:
+    """Once the binaries are found, they are looked for again only when the configured ones are replaced."""
     place = instance.section.bin_dir
-    configured = instance.with_programs(place)
-    key = (place, stamp(configured.program("postgres")), major)
+    key = (place, stamp(os.path.join(place, instance.section.bin_names.get("postgres", "postgres"))), major)
     if key not in _found:
+        configured = instance.with_programs(place)
         until = instance.after(_LIMIT)
         running = version_of(configured, until) // 10000
         if running == major:
@@ -60,7 +62,7 @@ def with_major(instance: Instance, major: int) -> Instance:
                 'the binaries of PostgreSQL %d are taken from "%s", as those in %s are of %s',
                 major, _found[key], f'"{place}"' if place else "the search path", running or "no known version",
             )  # fmt: skip
-    return instance.with_programs(_found.get(key, place))
+    return _found.get(key, place)
 
 
 def of_server(instance: Instance, major: int) -> Instance:

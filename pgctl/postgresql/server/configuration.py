@@ -36,6 +36,8 @@ class Configuration:
         """The cluster's `postgresql` section that is now in effect."""
         self._merged: tuple[object, object, Options] = (None, None, Options())
         """The local and the cluster's section that were merged last, and the result. All periodic work asks for it."""
+        self._last_instance = instance, instance
+        """A bare instance, and the one with options that was made of it last. That one has worked out its paths."""
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
@@ -60,7 +62,12 @@ class Configuration:
 
     def instance(self, conf: ServerConfig | None = None) -> Instance:
         """The instance with these options."""
-        return replace(self.bare, options=self.options(conf))
+        bare, options = self.bare, self.options(conf)
+        last_bare, instance = self._last_instance
+        if bare is not last_bare or options is not instance.options:
+            instance = replace(bare, options=options)
+            self._last_instance = bare, instance
+        return instance
 
     # --- what the server cannot take ----------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ import select
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from typing import Any
 
 import psycopg2
@@ -338,7 +339,7 @@ class Connection:
         """
         self.rows(command, None, deadline)
         try:
-            libpq, raw = ctypes.PyDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(self._raw.pgconn_ptr)
+            libpq, raw = _libpq(), ctypes.c_void_p(self._raw.pgconn_ptr)
             sent = libpq.PQputCopyData(raw, message, len(message)) == 1 and libpq.PQflush(raw) == 0
         except (OSError, AttributeError) as error:
             raise ServerError("libpq cannot be called", detail=str(error)) from error
@@ -369,8 +370,7 @@ class Connection:
         psycopg2 gives no SQLSTATE for a failed connection attempt. A verbose message contains it, in every language.
         """
         with suppress(OSError, AttributeError):
-            libpq = ctypes.PyDLL(psycopg2._psycopg.__file__)
-            libpq.PQsetErrorVerbosity(ctypes.c_void_p(self._raw.pgconn_ptr), verbosity)
+            _libpq().PQsetErrorVerbosity(ctypes.c_void_p(self._raw.pgconn_ptr), verbosity)
 
     def _finish(
         self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
@@ -390,6 +390,12 @@ class Connection:
             poller.unregister(fd)
             if not happened:
                 meanwhile()
+
+
+@cache
+def _libpq() -> ctypes.PyDLL:
+    """Returns the libpq that psycopg2 uses. Raises OSError."""
+    return ctypes.PyDLL(psycopg2._psycopg.__file__)
 
 
 def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str]) -> ServerError:
