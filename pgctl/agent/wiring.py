@@ -196,7 +196,7 @@ class Agent:
         self.services.hosts.start()
         for start in self._extensions.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
-        self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
+        self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll, needed=notifier.is_needed)
         if self._configuration.store.kind == "kubernetes":
             self._long_commands.repeat(removed_members.EVERY, removed_members.RemovedMembers(self.services).poll)
         systemd.notify(self._environment, systemd.READY)

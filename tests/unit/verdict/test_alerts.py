@@ -17,7 +17,7 @@ LEADERLESS = site.cluster("a", "b", "c", leader=None, journal=healthy().journal)
 class Members:
     def __init__(self):
         self.states = {name: Alerting() for name in "abc"}
-        self.now, self.texts = 0.0, []
+        self.now, self.texts, self.judges = 0.0, [], []
         assert self.live(20, healthy()) == [], "the failover of an hour ago is not news"
 
     def live(self, seconds, cluster, *, lost="", refused="", without_dcs="", at_once=False):
@@ -37,6 +37,10 @@ class Members:
             for name in (each for each in "cab" if each not in lost):
                 published = json.dumps({each: {"alerts": alerts.to_mapping(state)} for each, state in asked.items()})
                 reading = reading_of(published, name not in without_dcs)
+                answers = [each for each in reading.answers if each.name == alerts.relied_on(self.states[name])]
+                if answers and name not in without_dcs and alerts.confirms_calm(self.states[name], answers[0]):
+                    continue
+                self.judges.append(name)
                 state, alert = alerts.step(self.states[name], name, reading, self.now)
                 if alert is not None and name in refused:
                     state = alerts.failed(state, "the webhook answered 500", self.now)
@@ -59,6 +63,13 @@ def test_trouble_and_its_end_are_reported_once_each():
     assert members.live(600, STOPPED) == [("a", "degraded")]
     assert "c is stopped" in members.texts[0] and "journalctl -u pgctl-agent" in members.texts[0]
     assert members.live(600, healthy()) == [("a", "healthy")]
+
+
+def test_only_the_sender_judges_a_healthy_cluster_and_the_others_step_in_without_delay():
+    members = Members()
+    members.judges.clear()
+    assert members.live(60, healthy()) == [] and set(members.judges) == {"a"}
+    assert members.live(25, healthy(), lost="a") == [("b", "down")]
 
 
 def test_a_rolling_restart_is_not_reported_and_endless_restarts_are():
