@@ -4,12 +4,12 @@ import shlex
 from collections.abc import Iterator
 
 from pgctl.backup import repository
-from pgctl.model import addresses, health
+from pgctl.model import addresses
 from pgctl.model.backup import Ordinal, Problem
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_seconds
 from pgctl.verdict.checks import Check, Impact, stored
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
 _UNCHECKED_FOR = 3600.0
 _TAKE_ONE = "take a backup: pgctl backup now {scope}{second}"
@@ -25,16 +25,33 @@ _CATCHES_UP = "the primary is not affected, and the repository catches up by its
 
 
 def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
-    """Reports the archive's problems, as `list --check` does."""
-    known = {problem.text: problem for problem in cluster.backup.problems}
-    for text in health.archive_problems(cluster):
+    """Reports the archive's problems, as `list --check` does: first the leader's own, then those of the repositories."""
+    evidence = f"{cluster.leader_name} reports this"
+    leader = cluster.leader_member
+    for place, text in enumerate(leader.archive_problems if leader is not None else ()):
+        # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
+        is_archiver = _archiver_fails(cluster, reading) if place == 0 else False
         if repository.in_use(cluster.settings):
-            remedy = _remedy(known.get(text) or Problem("archiving" if "archive_command" in text else "", text), cluster)
-        elif "archive_command" in text:
-            remedy = f"fix the command. To show it: {reading.command('query', '-r', 'leader', '-c', 'SHOW archive_command')}"
+            yield Fact(text, evidence, _remedy(Problem("" if is_archiver is False else "archiving", text), cluster))
         else:
-            remedy = f"make a base backup: {_base_backup(cluster, reading)}"
-        yield Fact(text, f"{cluster.leader_name} says so", remedy)
+            yield Fact(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
+    for problem in cluster.backup.problems:
+        yield Fact(problem.text, evidence, _remedy(problem, cluster))
+
+
+def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
+    """Returns whether the last attempt of the leader's archiver has failed, or None if the leader does not say."""
+    answer = reading.by_name.get(cluster.leader_name or "")
+    fields = own_fields(answer) if answer is not None else {}
+    return bool(fields.get("archive_failure")) if fields else None
+
+
+def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool | None) -> str:
+    show = reading.command("query", "-r", "leader", "-c", "SHOW archive_command")
+    if archiver_fails:
+        return f"fix archive_command. To show it: {show}"
+    backup = f"make a base backup: {_base_backup(cluster, reading)}"
+    return backup if archiver_fails is False else f"make sure that archive_command works (`{show}` shows it). Then {backup}"
 
 
 def _remedy(problem: Problem, cluster: Cluster) -> str:

@@ -86,8 +86,8 @@ class Session:
         self._clock = SystemClock()
         try:
             self._connect(host, port, login)
-        except SqlError as error:
-            if login.fallback is None or error.message == _NO_ANSWER:
+        except SqlError:
+            if login.fallback is None or self._timed_out:
                 raise
             self._connect(host, port, login.fallback)
 
@@ -144,6 +144,7 @@ class Session:
     def _at_most(self, timeout: float) -> Iterator[None]:
         """Limits the block to `timeout` seconds. The wait callback is global, so only one session may run at a time."""
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
+        self._timed_out = False
         psycopg2.extensions.set_wait_callback(self._wait)
         try:
             yield
@@ -162,6 +163,7 @@ class Session:
             reading = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
             writing = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
             if select.select(reading, writing, [], left) == ([], [], []):
+                self._timed_out = True
                 raise psycopg2.OperationalError(_NO_ANSWER)
 
 

@@ -15,22 +15,23 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.health import is_streaming
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
-NO_WAIT = "not at all"
+NO_WAIT = "Writes will not pause."
+NO_LOSS = "No data will be lost."
 _CLOSE = 5.0
 """Seconds between the bounds of a downtime that still says something about the next one."""
 
 
 class WritesWait(NamedTuple):
-    """The expected time in words, and the seconds of the last time if known."""
+    """The expected pause in whole sentences, and the seconds of the last time if known."""
 
     text: str
     last: float | None = None
 
 
 class Forecast(NamedTuple):
-    """What `action` would do. Each of the `problems` is a sentence, and would make the command exit with 1."""
+    """What `action` would do. `loss` has whole sentences. Each of the `problems` would make the command exit with 1."""
 
     action: str
     steps: tuple[str, ...]
@@ -62,16 +63,14 @@ def measured(journal: Journal, what: str) -> WritesWait:
         if event.refused.most - event.refused.least <= _CLOSE
     ]
     if not found:
-        return WritesWait(f"for an unknown time: the event history has no {what} of this cluster yet")
+        return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
     last, day = found[-1]
-    known = sorted(seconds for seconds, _ in found)
-    range_ = f"; {show_wait(known[0])} to {show_wait(known[-1])} in the last {len(known)}" if len(known) > 1 else ""
-    return WritesWait(f"{show_wait(last)}, as in the last {what} ({day}){range_}", last)
-
-
-def show_wait(seconds: float) -> str:
-    """The time in words, with more digits below a second."""
-    return f"{seconds:.2f}s" if seconds < 1 else show_seconds(seconds)
+    text = f"Writes will pause for about {show_duration(last)}, as in the last {what} ({day})."
+    shortest = show_duration(min(seconds for seconds, _ in found))
+    longest = show_duration(max(seconds for seconds, _ in found))
+    if shortest != longest:
+        text += f" The last {len(found)} pauses were between {shortest} and {longest}."
+    return WritesWait(text, last)
 
 
 def of_switchover(
@@ -82,25 +81,31 @@ def of_switchover(
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
     if request.switchover:
         lost = (*_slots_at_risk(cluster, request, statuses), *hazards.losses(statuses.get(cluster.leader_name or "")))
-        loss = f"{', '.join(lost)}, and no WAL" if lost else "nothing: the new leader first gets all WAL"
+        loss = "No data will be lost, because the new leader receives all WAL before it is promoted."
+        if lost:
+            loss = f"The new leader receives all WAL, but {' and '.join(lost)} will be lost."
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     candidate = request.candidate or ""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
-        loss = f"an unknown amount of WAL: {candidate} has not reported its position"
+        loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
         waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
         return Forecast(action, steps, waits, loss)
     behind = lsns.lag(cluster.status.optime, status.lsn)
     if cluster.leader is not None:
-        loss = f"what {candidate} has not received when {cluster.leader.name} has stopped, now {show_bytes(behind)}"
+        loss = (
+            f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
+            f"At present that is {show_bytes(behind)}."
+        )
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
-    unheard = "what was written after the former leader last reported its position"
-    loss = f"{show_bytes(behind)} of WAL that {candidate} lacks, and {unheard}" if behind else unheard
+    loss = "Anything that the former leader wrote after it last reported its position may be lost."
+    if behind:
+        loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
     return Forecast(action, steps, _refused_already(candidate), loss)
 
 
 def _refused_already(candidate: str) -> WritesWait:
-    return WritesWait(f"they are refused already, until {candidate} is promoted")
+    return WritesWait(f"Writes are refused already, and will resume when {candidate} is promoted.")
 
 
 def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
@@ -116,9 +121,8 @@ def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     size, name = replay.left(best.lsn, best.replayed), best.name
     if size < replay.STEP:
         return measured(cluster.journal, "switchover")
-    return WritesWait(
-        f"{replay.forecast(size)}, for {name} has {show_bytes(size)} of WAL to replay first", size / replay.SLOW
-    )
+    text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
+    return WritesWait(text, size / replay.SLOW)
 
 
 def of_restart(
@@ -134,7 +138,7 @@ def of_restart(
 
     With `moves` the leader hands over before its server is restarted.
     """
-    steps = [f"Each by itself{when}:"] if when else []
+    steps = [f"Each member restarts its server by itself{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
     for member in members:
         if member.name in unready:
@@ -148,7 +152,7 @@ def of_restart(
         else:
             steps.append(f"{member.name} is restarted{condition}, and streams again.")
     problems = tuple(f"{name} {why}" for name, why in unready.items())
-    return Forecast("restart", tuple(steps), writes, "sessions on these servers, no data", problems)
+    return Forecast("restart", tuple(steps), writes, f"Sessions on these servers will end. {NO_LOSS}", problems)
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
@@ -175,7 +179,7 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
 def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """What will happen, and the state of each possible new leader."""
     leader = cluster.leader_name
-    first = f"{leader} will be stopped and become a standby; " if leader else "The cluster has no leader; "
+    first = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
     names = [status.name for status in ranked] or [request.candidate or "a standby"]
     new_leader = names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
@@ -211,7 +215,7 @@ def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
     """What happens to clients of the poolers that the settings name."""
     named = cluster.settings.postgresql.get("poolers")
     names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []
-    return (f"Clients of {', '.join(names)} wait meanwhile.",) if names else ()
+    return (f"Meanwhile these poolers hold their clients: {', '.join(names)}.",) if names else ()
 
 
 def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
@@ -237,8 +241,10 @@ def of_reinit(
     able = election.eligible(Election(cluster, made_synchronous=True), stored)
     steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
     strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
-    writes = WritesWait("until a clone streams, for no other standby can be synchronous" if strict else NO_WAIT)
+    until_cloned = "Writes will pause until a clone streams, because no other standby can be synchronous."
+    writes = WritesWait(until_cloned if strict else NO_WAIT)
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to clone")
-    return Forecast("reinitialization", tuple(steps), writes, f"what is in the data of {', '.join(names)} alone", problems)
+    loss = f"Any data that is only on {', '.join(names)} will be lost."
+    return Forecast("reinitialization", tuple(steps), writes, loss, problems)

@@ -57,7 +57,12 @@ def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[s
     lines = []
     if leader is not None and leader.holdups:
         within = show_seconds(CONFIRM_WITHIN)
-        lines.append(f"Disconnected from {leader.name} unless all is confirmed within {within}: {show(leader.holdups)}.")
+        clients = show(leader.holdups)
+        lines.append(
+            f"{leader.name} will disconnect these clients unless they confirm all changes within {within}: {clients}."
+        )
     if candidate is not None and candidate.holdups:
-        lines.append(f"Disconnected from {candidate.name}, whose replay waits: {show(candidate.holdups)}.")
+        lines.append(
+            f"{candidate.name} will disconnect these clients, because its replay waits for them: {show(candidate.holdups)}."
+        )
     return tuple(lines)

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from pgctl.model import lsn as lsns
 from pgctl.model import sync
@@ -9,6 +10,16 @@ from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Tags, nothing
 from pgctl.model.server import WalEnd, WalSender
+
+
+class AccessProblem(Enum):
+    """Why a running agent and its caller do not accept each other."""
+
+    PASSWORD = auto()
+    NOT_ALLOWED = auto()  # by the agent's allowlist
+    CLIENT_CERTIFICATE = auto()  # the agent wants one that its CA has signed
+    AGENT_CERTIFICATE = auto()  # the caller cannot verify it
+    EXPIRED_CERTIFICATE = auto()  # of either side
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +92,7 @@ class PeerStatus:
     """Why it is not reachable."""
     refused: bool = False
     """The member is running, but rejects our certificate or password."""
+    access_problem: AccessProblem | None = None
     unserved: bool = False
     """Its host is up, and no agent listens there."""
     body: Mapping[str, object] = field(default_factory=nothing)

@@ -15,6 +15,7 @@ A failover is how an operator ends an outage, so no earlier request may stand in
 
 from datetime import datetime
 
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 
@@ -60,4 +61,4 @@ def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
 
 def _describe(request: FailoverRequest) -> str:
     goal = f" to {request.candidate}" if request.candidate else ""
-    return f"{'switchover' if request.switchover else 'failover'}{goal} already in progress"
+    return f"{'switchover' if request.switchover else 'failover'}{goal} {ApiAnswer.BUSY}"

@@ -10,8 +10,9 @@ from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model import addresses, api_answers
+from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
@@ -22,6 +23,8 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import certificates, schema
 
 _ANSWER_LIMIT = 16 * 1024**2
+_CERTIFICATE_HAS_EXPIRED = 10
+"""OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """Answered by one byte before any login. Source: PostgreSQL 15, 55.7 Message Formats."""
 
@@ -57,6 +60,7 @@ class CallResult:
     unknown: bool = False
     refused: bool = False
     unserved: bool = False
+    access_problem: AccessProblem | None = None
 
     @property
     def document(self) -> Mapping[str, object]:
@@ -202,18 +206,40 @@ class MemberClient:
                 limit=_ANSWER_LIMIT,
             )
         except CertificateRefused as error:
-            return CallResult(call, problem=self._certificate_problem(call.name, error), refused=True)
+            return self._certificate_refused(call, error)
         except NotSent as error:
-            return CallResult(call, problem=str(error), unserved=isinstance(error.__cause__, ConnectionRefusedError))
+            unserved = isinstance(error.__cause__, ConnectionRefusedError)
+            return CallResult(call, problem=str(error), unserved=unserved, access_problem=_not_verified(error))
         except NoReply as error:
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
         return CallResult(call, reply)
 
-    def _certificate_problem(self, member: str, error: CertificateRefused) -> str:
+    def _certificate_refused(self, call: ApiCall, error: CertificateRefused) -> CallResult:
+        kind = AccessProblem.CLIENT_CERTIFICATE
         if not self._certfile:
-            return f"the agent on {member} asks for a client certificate, and none is configured: see ctl.certfile"
-        why = _expired(self._certfile, self._clock) or error.detail
-        return f"the agent on {member} refused the client certificate: {why}, see ctl.certfile"
+            problem = f"the agent on {call.name} asks for a client certificate, and none is configured: see ctl.certfile"
+        else:
+            expired = _expired(self._certfile, self._clock)
+            problem = f"the agent on {call.name} refused the client certificate: {expired or error.detail}, see ctl.certfile"
+            if expired or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
+                kind = AccessProblem.EXPIRED_CERTIFICATE
+        return CallResult(call, problem=problem, refused=True, access_problem=kind)
+
+
+def _not_verified(error: NotSent) -> AccessProblem | None:
+    """Returns what is wrong with the agent's certificate, or None if the connection failed for another reason."""
+    code = getattr(error.__cause__, "verify_code", None)  # of an ssl.SSLCertVerificationError
+    if code is None:
+        return None
+    return AccessProblem.EXPIRED_CERTIFICATE if code == _CERTIFICATE_HAS_EXPIRED else AccessProblem.AGENT_CERTIFICATE
+
+
+def _denied(response: Response) -> AccessProblem | None:
+    if response.status not in (401, 403):
+        return None
+    if api_answers.recognize(response.text.strip()) is ApiAnswer.CERTIFICATE_REQUIRED:
+        return AccessProblem.CLIENT_CERTIFICATE
+    return AccessProblem.PASSWORD if response.status == 401 else AccessProblem.NOT_ALLOWED
 
 
 def _fault(call: ApiCall) -> str | None:
@@ -244,10 +270,13 @@ def _silent(call: ApiCall, budget: Seconds) -> CallResult:
 def _status(answer: CallResult) -> PeerStatus:
     name = answer.call.name
     if answer.response is None:
-        return PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
+        failed = PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
+        return replace(failed, access_problem=answer.access_problem)
     status = schema.read_status(name, answer.response.text, answer.response.headers.get("date", ""))
     if status.body or answer.response.status < 400:
         return status
     refused = answer.response.status in (401, 403)
     why = f": {answer.response.text[:100]}" if refused and answer.response.text.isprintable() else ""
-    return replace(status, problem=f"answered {answer.response.status}{why}", refused=refused)
+    return replace(
+        status, problem=f"answered {answer.response.status}{why}", refused=refused, access_problem=_denied(answer.response)
+    )

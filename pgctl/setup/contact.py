@@ -7,7 +7,16 @@ from contextlib import AbstractContextManager, closing, suppress
 
 from pgctl.model import addresses
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PeerError, PgctlError, RequestRefused, explained
+from pgctl.primitives.errors import (
+    NoReply,
+    NotSent,
+    OutcomeUnknown,
+    PeerError,
+    PgctlError,
+    RequestRefused,
+    explained,
+    split_hint,
+)
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
 from pgctl.rest import certificates, schema
@@ -117,7 +126,7 @@ def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
     answer = admission.read_answer(text) if reply.status == 200 else None
     if answer is not None:
         return answer
-    message, _, hint = text.partition("  hint: ")
+    message, hint = split_hint(text)
     if reply.status in (400, 403):
         raise RequestRefused(message, hint=hint)
     raise PeerError(f"{member} could not let this host in", detail=message[:500] or f"status {reply.status}", hint=hint)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from pgctl.config import machine
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import etcd_options
+from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.model import addresses
@@ -27,7 +28,6 @@ _ONE_REQUEST = Seconds(10.0)
 _UP_WITHIN = 60.0
 _PAUSE = Seconds(0.2)
 _STATUS = "/v3/maintenance/status"
-_REFUSED = "etcd refused the request"
 _NOT_YET = ("in sync with leader", "unhealthy cluster", "too many learner members", "not enough started members")
 """Parts of etcd's errors for a change that it may accept a little later."""
 
@@ -126,7 +126,7 @@ class EtcdMembers:
                 self._call(path, body, repeatable=False)
                 return
             except (StoreUnreachable, OutcomeUnknown) as error:
-                refused = error.message == _REFUSED and not any(words in error.detail for words in _NOT_YET)
+                refused = isinstance(error, Refusal) and not any(words in error.detail for words in _NOT_YET)
                 if refused or self._clock.now() >= deadline:
                     raise
             with suppress(StoreUnreachable):

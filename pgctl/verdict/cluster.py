@@ -91,7 +91,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         return f"no member could be promoted: {back}. {reading.command('explain', '-v')} says what each one waits for"
     command = reading.command("failover", "--candidate", names[0])
     loss = forecast.of_switchover(cluster, FailoverRequest(None, names[0]), reading.statuses, "failover").loss
-    return f"{back}. Or run `{command}`, which loses {loss}"
+    return f"{back}. Or promote {names[0]} now with `{command}`. {loss}"
 
 
 def _fix(cluster: Cluster, reading: Reading, name: str) -> str:

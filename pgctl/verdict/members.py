@@ -6,7 +6,7 @@ from email.utils import parsedate_to_datetime
 
 from pgctl.model import agent_advice, health, quotes
 from pgctl.model.member import Role, State
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
@@ -50,19 +50,18 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
 
 def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     """Returns the fix for an agent that does not answer with its member's state."""
-    found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
-    return next(found, agent_advice.find_cause(reading.known, answer.name))
+    if answer.access_problem is not None:
+        return _ACCESS_FIXES[answer.access_problem]
+    return agent_advice.find_cause(reading.known, answer.name)
 
 
-_OF_AGENTS = (
-    ("answered 401", "set ctl.authentication here to an account of the section restapi in its configuration file"),
-    ("expired", "renew the certificate that has expired: ctl.certfile here, or restapi.certfile there"),
-    ("certificate not accepted", "name the CA of its certificate here: ctl.cacert"),
-    ("certificate verify failed", "name the CA of its certificate here: ctl.cacert"),
-    ("certificate", "name a certificate here that its CA has signed: ctl.certfile and ctl.keyfile"),
-    ("answered 403", "add this host to restapi.allowlist in its configuration file"),
-)
-"""Part of the problem's text → fix; the first match counts."""
+_ACCESS_FIXES = {
+    AccessProblem.PASSWORD: "set ctl.authentication here to an account of the section restapi in its configuration file",
+    AccessProblem.NOT_ALLOWED: "add this host to restapi.allowlist in its configuration file",
+    AccessProblem.CLIENT_CERTIFICATE: "set ctl.certfile and ctl.keyfile here to a certificate that its CA has signed",
+    AccessProblem.AGENT_CERTIFICATE: "set ctl.cacert here to the CA that has signed its certificate",
+    AccessProblem.EXPIRED_CERTIFICATE: "renew the expired certificate: ctl.certfile here, or restapi.certfile there",
+}
 
 
 def primaries(reading: Reading) -> Iterator[Fact]:

@@ -231,7 +231,7 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
     cluster.wait_replayed(leader)
     delay("1h")
     cluster.query(leader, "DELETE FROM precious")
-    assert "not yet streaming" not in switch_to(cluster, candidate)
+    assert "do not stream from it yet" not in switch_to(cluster, candidate)
     cluster.query(candidate, "CREATE TABLE more AS SELECT generate_series(1, 50000)")
     cluster.wait("it is far behind", lambda: health.lag(cluster.read(), cluster.member(delayed)) > 1 << 20)
     cluster.wait("there is no problem", lambda: cluster.pgctl("list", "--check").returncode == 0)

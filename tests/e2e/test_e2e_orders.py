@@ -88,7 +88,7 @@ def test_the_leader_lock_moves_and_the_leader_s_server_restarts_as_a_standby(clu
     leader = cluster.wait_leader()
     before = cluster.query(leader, STARTED)
     done = cluster.pgctl("restart", leader, "--switchover", "--force")
-    assert done.returncode == 0 and "writes waited" in done.stdout, done.stdout + done.stderr
+    assert done.returncode == 0 and "Writes paused for about" in done.stdout, done.stdout + done.stderr
     assert cluster.leader() != leader and cluster.query(leader, STARTED) != before
 
 

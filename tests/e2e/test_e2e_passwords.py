@@ -70,7 +70,7 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
         for name in pair.names:
             edit(pair.plan, name, take_new)
             reloaded = pair.pgctl("reload", name, "--force")
-            assert reloaded.stdout == f"{name}: done (in effect)\n", reloaded.stderr
+            assert reloaded.stdout == f"{name} has reloaded its configuration.\n", reloaded.stderr
         break_sessions(pair)
         leader = pair.wait_leader()
         for name in pair.names:

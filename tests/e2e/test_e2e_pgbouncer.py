@@ -87,7 +87,7 @@ def test_a_pooler_with_the_previous_password_is_paused_too(cluster: Cluster, poo
         edit(cluster.plan, name, lambda file: section(file, "postgresql", "authentication").update(pooler=login))
     assert cluster.pgctl("reload", "--force").returncode == 0
     moved = cluster.pgctl("switchover", "--force")
-    assert f"poolers: 127.0.0.1:{pooler.port}/app paused" in moved.stdout, moved.stdout + moved.stderr
+    assert f"clients (127.0.0.1:{pooler.port}/app paused" in moved.stdout, moved.stdout + moved.stderr
 
 
 def test_no_pooler_stays_paused_when_the_agent_that_did_it_is_killed(cluster: Cluster, pooler: Pooler) -> None:

@@ -60,7 +60,8 @@ def test_a_reload_says_what_is_in_force_and_stops_nothing(build: Callable[..., C
     shutil.copy(new[0], cert)
     shutil.copy(new[1], key)
     done = pair.pgctl("reload", "--force")
-    assert (done.returncode, done.stdout) == (0, "".join(f"{name}: done (in effect)\n" for name in pair.names)), done.stderr
+    reloaded = "".join(f"{name} has reloaded its configuration.\n" for name in pair.names)
+    assert (done.returncode, done.stdout) == (0, reloaded), done.stderr
     assert _certificate(node.port) == Path(new[0]).read_text()
 
     shutil.copy(old[1], key)

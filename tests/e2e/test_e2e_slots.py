@@ -184,7 +184,7 @@ def test_a_slot_that_is_not_ready_blocks_a_switchover_and_its_loss_is_an_error(c
     order = ("switchover", "--candidate", wanted, "--force")
     refused = cluster.pgctl(*order)
     assert refused.returncode == 1 and "not ready (feed)" in refused.stdout + refused.stderr and cluster.leader() == leader
-    assert "could be lost: the logical slots" in cluster.pgctl(*order, "--allow-slot-loss", "--dry-run").stdout
+    assert "but the logical slots" in cluster.pgctl(*order, "--allow-slot-loss", "--dry-run").stdout
     assert cluster.pgctl(*order, "--allow-slot-loss").returncode == 0, cluster.last_words()
     cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
     cluster.wait("no member has it", lambda: not any(slots(cluster, name, "logical") for name in cluster.names))

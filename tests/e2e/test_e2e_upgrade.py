@@ -100,7 +100,7 @@ def test_servers_change_programs_one_by_one_and_an_upgrade_cut_short_goes_on(clu
         command = [*PGCTL, "-c", cluster.plan.ctl_file, "upgrade", "--force"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as first:
             assert first.stdout is not None
-            next(line for line in first.stdout if ": done" in line)
+            next(line for line in first.stdout if "restarted, and streams again" in line)
             first.send_signal(signal.SIGINT)
             assert "interrupted" in first.stdout.read()
         assert first.returncode == 1 and new in running(cluster)

@@ -65,7 +65,7 @@ def test_a_cluster_is_upgraded_in_place_and_nothing_is_lost(each_store: str, rea
     assert writer.lost() == ()
     assert ready.leader() == leader and {version(ready, name) for name in ready.names} == {to}
     removed = ready.pgctl("upgrade", "--finish")
-    assert removed.returncode == 0 and re.search(rf"{leader}: done \(removed .*data", removed.stdout), removed
+    assert removed.returncode == 0 and re.search(rf"finished on {leader}: removed .*data", removed.stdout), removed
 
 
 FEED = {"slots": {"feed": {"type": "logical", "database": "postgres", "plugin": "test_decoding"}}}

@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.config.sections import RestSection
 from pgctl.model import addresses
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.primitives import resolver
 
@@ -30,7 +31,7 @@ log = logging.getLogger(__name__)
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-DENIED = Reply(403, "Access is denied")
+DENIED = Reply(403, ApiAnswer.ACCESS_DENIED)
 FOREIGN_PAGE = Reply(403, "commands are not accepted from a web page of another site")
 STRANGE_NAME = Reply(
     403,
@@ -42,7 +43,7 @@ STRANGE_NAME_READS = Reply(
     "nothing is shown to a browser that has another name for this member than its configuration: use the member's address, "
     "or add the page to Access-Control-Allow-Origin in restapi.http_extra_headers",
 )
-NO_CERTIFICATE = Reply(403, "client certificate required")
+NO_CERTIFICATE = Reply(403, ApiAnswer.CERTIFICATE_REQUIRED)
 _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
 
 

@@ -17,7 +17,7 @@ from pgctl.model import event_text, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Reported
-from pgctl.model.member import State
+from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import describe
@@ -164,9 +164,12 @@ def _problems(
     """Unreachable members, then the problems of the others. "Does not stream" is left out while there is no primary."""
     lost = [name for name in heard.silent_since if name in statuses or cluster.member(name) is None]
     gone = not any(status.primary for status in statuses.values())
-    others = [
-        each
-        for each in reported
-        if each["member"] not in lost and not (gone and str(each["problem"]).endswith(" does not stream"))
-    ]
+    waiting = [member.name for member in cluster.members if gone and _only_lacks_upstream(cluster, member)]
+    others = [each for each in reported if each["member"] not in (*lost, *waiting)]
     return [{"member": name, "problem": f"{name} is unreachable"} for name in lost] + others
+
+
+def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:
+    """Returns whether the only problem of a standby is that it does not stream."""
+    is_sound = member.name != cluster.leader_name and member.state == State.RUNNING and not member.problems
+    return is_sound and not member.tags.nostream and not health.is_streaming(member)

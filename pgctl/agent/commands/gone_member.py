@@ -3,6 +3,7 @@
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View, was_read
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 
@@ -36,4 +37,6 @@ def forgotten(view: View, name: str) -> Reply | None:
         return None
     if cluster.settings.failsafe_mode and name in (cluster.failsafe or {}):
         return None
-    return Reply(200, f"forgotten; the replication slot {slot} is still needed, and stays" if needed else "forgotten")
+    return Reply(
+        200, f"forgotten; the replication slot {slot} is still needed, and stays" if needed else ApiAnswer.FORGOTTEN
+    )

@@ -3,6 +3,7 @@
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.jobs import Restart
 from pgctl.ha.types.view import JobState, View
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role
 from pgctl.primitives.units import Instant
@@ -16,12 +17,13 @@ def result(view: View, closed: str, request: FailoverRequest, former: str | None
     cluster = view.cluster
     if cluster is None or cluster.leader is None:
         return None
-    action, past = ("Switchover", "switched") if request.switchover else ("Failover", "failed")
+    failure = ApiAnswer.SWITCHOVER_FAILED if request.switchover else ApiAnswer.FAILOVER_FAILED
+    past = "switched" if request.switchover else "failed"
     leader = cluster.leader.name
     if leader == former:
         if cluster.failover_request is not None:
             return None
-        return Reply(503, f"{action} failed: {closed}" if closed else f"{action} failed")
+        return Reply(503, f"{failure}: {closed}" if closed else failure)
     member = cluster.leader_member
     if member is None or (cluster.settings.standby_cluster is None and member.role != Role.PRIMARY):
         return None
@@ -37,7 +39,7 @@ def restarted(job: JobState) -> Reply | None:
     fell_back = isinstance(job.job, Restart) and job.message not in ("", job.job.name)
     if job.ok and not fell_back:
         return Reply(200, "restarted successfully")
-    return Reply(503, "postgres is still starting" if job.still_starting else f"restart failed: {job.message}")
+    return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 
 
 def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
@@ -50,7 +52,7 @@ def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
     if view.server.running and not view.server.queried:
         refused = (*refused, "the server's parameters, as far as is known: it did not answer")
     sentences = (*left, *refused, *((f"{waiting}: restart the server for it",) if waiting else ()))
-    return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else "in effect")
+    return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else ApiAnswer.RELOADED)
 
 
 def rebuilding(_job: JobState) -> Reply:

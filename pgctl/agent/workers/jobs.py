@@ -15,6 +15,7 @@ from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.units import Instant, Seconds, show_seconds
@@ -43,7 +44,7 @@ class Jobs:
         """Starts a job. Returns why that is not possible, or None."""
         busy = self.running
         if busy is not None:
-            return f"{busy.job.name} already in progress"
+            return f"{busy.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
         self._later_conf = None
         self._state = JobState(job, self._clock.now())

@@ -17,7 +17,7 @@ from pgctl.model import backup as backups
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import ExitCode, PgctlError, split_hint
 from pgctl.primitives.units import Wall, show_bytes, show_seconds
 from pgctl.rest import schema
 
@@ -64,7 +64,7 @@ def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
     result = leader and member_operations.call(context, leader, "POST", schema.BACKUPS, None, _LISTED_WITHIN)
     found = catalog.read_backups(result.body) if result else None
     if found is None:
-        why = result.text.partition("  hint: ")[0] if result else "there is no leader to ask for an archive of your own"
+        why = split_hint(result.text)[0] if result else "there is no leader to ask for an archive of your own"
         raise PgctlError(f"{cluster.scope} takes no backups", detail=why, hint="Run `pgctl backup enable REPOSITORY`.")
     listed = [Run("", ended=each.ended, label=each.label, size=each.size) for each in found.backups]
     table = _table(listed)

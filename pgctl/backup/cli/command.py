@@ -57,7 +57,7 @@ def recover(
     expected = plan.forecast(found, member, to, wanted, only=only)
     if dry_run:
         return context.print_output(forecast.render(found.scope, expected))
-    context.print_message(*expected.steps, f"Writes wait: {expected.writes.text}.", f"Lost: {expected.loss}.")
+    context.print_message(*expected.steps, *forecast.costs(expected))
     if not force and not (there and only):
         prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_exact_text(to)}?")
     again = plan.command(found.scope, member, to, only=only)

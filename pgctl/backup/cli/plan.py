@@ -15,7 +15,7 @@ from pgctl.cli.operations.members import LONGEST
 from pgctl.cli.output import times
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, measured
+from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
@@ -168,9 +168,9 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     steps = [f"{member.name} has the data of {at}, or is on its way there."]
     if plan is not None:
         size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
-        replaced = "beside its running server" if member.name == leader else "in the place of its present data"
+        replaced = "beside its running server" if member.name == leader else "in place of its present data"
         steps = [
-            f"{member.name} gets the data of {at}, {show_seconds(plan.ago)} ago; {replaced}:",
+            f"{member.name} gets the data of {at} ({show_seconds(plan.ago)} ago), {replaced}:",
             f"  backup  {plan.backup.label} of {_local(plan.backup.ended)}{size}, in {plan.archive}",
             f"  WAL     about {show_bytes(plan.wal)} from the archive",
         ]
@@ -179,14 +179,14 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         steps += [f"  checked {plan.checked}"] if plan.checked else []
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
-        return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), "nothing")
+        return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
     steps += [
-        f"Only then {leader} stops, and "
+        f"After that, {leader} stops and "
         + ("starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."),
         f"Today's data is kept on {leader}, beside its data directory.",
     ]
-    lost = f", about {show_bytes(plan.lost)} of WAL" if plan is not None and not plan.abandoned else ""
-    loss = f"all that was written since {at}, and until {leader} stops{lost}"
+    lost = f" That is about {show_bytes(plan.lost)} of WAL." if plan is not None and not plan.abandoned else ""
+    loss = f"Everything that was written after {at} will be lost, up to the moment when {leader} stops.{lost}"
     return Forecast("recovery", tuple(steps), measured(cluster.journal, "switchover"), loss)
 
 

@@ -21,7 +21,7 @@ def render(scope: str, forecast: Forecast) -> CommandOutput:
     lines = (
         *forecast.steps,
         *costs(forecast),
-        f"{forecast.action} of {scope}: {value['result']}; nothing was changed",
+        f"The request is {'not possible now' if forecast.problems else 'possible'}. Nothing was changed.",
     )
     cells = ("; ".join(map(str, cell)) if isinstance(cell, list) else str(cell or "") for cell in value.values())
     code = ExitCode.FAILED if forecast.problems else ExitCode.DONE
@@ -30,7 +30,7 @@ def render(scope: str, forecast: Forecast) -> CommandOutput:
 
 def costs(forecast: Forecast) -> tuple[str, str]:
     """Returns the expected write downtime and loss, a line each."""
-    return f"writes would wait: {forecast.writes.text}", f"could be lost: {forecast.loss}"
+    return forecast.writes.text, forecast.loss
 
 
 def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:

@@ -9,15 +9,15 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Journal, Refused
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.forecast import show_wait
 from pgctl.model.health import is_streaming
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.primitives.units import Instant, version_number
+from pgctl.primitives.units import Instant, show_duration, version_number
 
 _JOURNAL_WITHIN = 5.0
 """Seconds for the new leader to record the write downtime."""
@@ -37,20 +37,35 @@ def restart(
     statuses = member_operations.ask_cluster(context, cluster)
     runs = statuses[leader.name].version if leader.name in statuses else 0
     if (pending and not leader.pending_restart) or (version and runs >= version_number(version)):
-        return MemberResult(member.name, RequestOutcome.ALREADY, "nothing to do: the conditions are not met")
+        return not_needed(member.name)
     if (why := blocker(context, cluster, statuses)) is not None:
         return MemberResult(member.name, RequestOutcome.REFUSED, why)
     moved = switchover.run(context, cluster, FailoverRequest(member.name), statuses)
     now = context.read_cluster(scope)
     if moved.code is ExitCode.DONE and is_streaming(now.member(member.name)):
-        text = f"restarted as a standby: {moved.detail}{_writes_waited(context, scope, cluster.journal)}"
-        return MemberResult(member.name, RequestOutcome.DONE, text)
+        return _restarted_as_standby(member.name, moved, _write_downtime(context, scope, cluster.journal))
     if moved.code is ExitCode.DONE:
-        return MemberResult(member.name, RequestOutcome.FAILED, f"restart failed: {moved.detail}")
+        text = f"{ApiAnswer.RESTART_FAILED}: {moved.detail}"
+        return MemberResult(member.name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
     if now.leader_name not in (None, member.name):
         return None  # another run was faster
     outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
-    return MemberResult(member.name, outcome, f"the switchover {moved.result}: {moved.detail}")
+    return MemberResult(member.name, outcome, switchover.describe(scope, "switchover", moved))
+
+
+def not_needed(name: str) -> MemberResult:
+    """Returns the result for a member that does not meet the conditions of a restart, such as --pending."""
+    text = "nothing to do: the conditions are not met"
+    return MemberResult(name, RequestOutcome.ALREADY, text, sentence=f"The server on {name} does not need a restart.")
+
+
+def _restarted_as_standby(name: str, moved: switchover.SwitchoverResult, downtime: float | None) -> MemberResult:
+    text = f"restarted as a standby: {moved.detail}"
+    sentence = f"The server on {name} was restarted as a standby, and {moved.detail}."
+    if downtime is not None:
+        text += f"; writes waited {show_duration(downtime)}"
+        sentence += f" Writes paused for about {show_duration(downtime)}."
+    return MemberResult(name, RequestOutcome.DONE, text, sentence=sentence)
 
 
 def blocker(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
@@ -74,8 +89,8 @@ def _await_other_switchover(context: CommandContext, scope: str, member: Member,
     return context.read_until(scope, until, free, 5.0)
 
 
-def _writes_waited(context: CommandContext, scope: str, before: Journal) -> str:
-    """Returns a text such as `; writes waited 0.3s` from the event history. It is empty if the event comes too late."""
+def _write_downtime(context: CommandContext, scope: str, before: Journal) -> float | None:
+    """Returns the write downtime of the switchover from the event history, or None if the event comes too late."""
     known = {(event.at, event.member) for event in before.events}
 
     def refused(cluster: Cluster) -> Refused:
@@ -83,5 +98,4 @@ def _writes_waited(context: CommandContext, scope: str, before: Journal) -> str:
         return (news[-1].refused if news else None) or Refused(0, None)
 
     deadline = Instant(context.clock.now() + _JOURNAL_WITHIN)
-    most = refused(context.read_until(scope, deadline, lambda now: refused(now).least == refused(now).most)).most
-    return "" if most is None else f"; writes waited {show_wait(most)}"
+    return refused(context.read_until(scope, deadline, lambda now: refused(now).least == refused(now).most)).most

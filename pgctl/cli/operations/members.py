@@ -6,14 +6,15 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import holdups, quotes
+from pgctl.model import api_answers, holdups, quotes
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.errors import ExitCode, split_hint
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
@@ -34,7 +35,7 @@ class RequestOutcome(StrEnum):
 Progress = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
-NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
+NO_ADDRESS = "the address of its API is not known. Check pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _POLL_INTERVAL = 1.0
 _TRIALS_TIMEOUT = 9.0
@@ -53,6 +54,14 @@ class MemberResult(NamedTuple):
     status: int | None = None
     body: str = ""
     """The whole answer, of which `text` is the first line."""
+    answer: ApiAnswer | None = None
+    """Which of the protocol's answers it is, if any. Code decides by this, and never by `text`."""
+    sentence: str = ""
+    """What people read. Without it they get the general sentence for the outcome, and `text`."""
+
+    def worded(self, outcome: RequestOutcome, sentence: str) -> "MemberResult":
+        """Returns the result with that sentence for people, if it has that outcome."""
+        return self._replace(sentence=sentence) if self.outcome is outcome else self
 
 
 def request(member: Member, method: str, path: str, body: Mapping[str, object] | None = None) -> ApiCall:
@@ -153,7 +162,10 @@ def restart(context: CommandContext, member: Member, body: Mapping[str, object],
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
         if not context.quiet and (waits := step(explain(context, member)[0])):
             context.print_progress(member.name, waits)
-    return read_answer(answer)
+    result = read_answer(answer)
+    if result.answer is ApiAnswer.RESTART_FAILED:
+        return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result.text)}")
+    return result.worded(RequestOutcome.DONE, f"The server on {member.name} was restarted.")
 
 
 def call(
@@ -193,8 +205,11 @@ def send_to_any(
     return None
 
 
-_TO_CHECK = (("certificate", "ctl.certfile"), ("Access is denied", "the member's restapi.allowlist"))
-"""Words in a refusal by pgctl or Patroni, and the setting that causes it."""
+_TO_CHECK: Mapping[ApiAnswer | None, str] = {
+    ApiAnswer.CERTIFICATE_REQUIRED: "ctl.certfile",
+    ApiAnswer.ACCESS_DENIED: "the member's restapi.allowlist",
+}
+"""A refusal by pgctl or Patroni → the setting that causes it."""
 
 
 def read_answer(answer: CallResult) -> MemberResult:
@@ -207,16 +222,17 @@ def read_answer(answer: CallResult) -> MemberResult:
         return MemberResult(name, RequestOutcome.REFUSED if answer.refused else outcome, answer.problem)
     status, body = answer.response.status, answer.response.text
     text = body.strip().split("\n", 1)[0][:2000]
+    result = MemberResult(name, RequestOutcome.DONE, text, status, body, api_answers.recognize(text))
     if status in (401, 403):
-        check = next((each for words, each in _TO_CHECK if words in text), "ctl.authentication" if status == 401 else "")
+        check = _TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
         hint = f" (check {check} in the configuration)" if check else ""
-        return MemberResult(name, RequestOutcome.REFUSED, f"{text or status}{hint}", status, body)
+        return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}")
     if status == 202:
-        return MemberResult(name, RequestOutcome.SCHEDULED, text, status, body)
+        return result._replace(outcome=RequestOutcome.SCHEDULED)
     if status < 300:
-        return MemberResult(name, RequestOutcome.DONE, text, status, body)
+        return result
     outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
-    return MemberResult(name, outcome, text or f"answered {status}", status, body)
+    return result._replace(outcome=outcome, text=text or f"answered {status}")
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:
@@ -227,10 +243,29 @@ def exit_code(results: Sequence[MemberResult]) -> ExitCode:
     return ExitCode.UNKNOWN if RequestOutcome.UNKNOWN in outcomes else ExitCode.DONE
 
 
+_GENERAL_SENTENCES = {
+    RequestOutcome.DONE: "The request for {} was carried out",
+    RequestOutcome.ALREADY: "Nothing had to be done for {}",
+    RequestOutcome.STARTED: "The request for {} is being carried out",
+    RequestOutcome.SCHEDULED: "The request for {} is scheduled",
+    RequestOutcome.REFUSED: "The request for {} was refused",
+    RequestOutcome.FAILED: "The request for {} failed",
+    RequestOutcome.UNREACHABLE: "{} is unreachable",
+    RequestOutcome.UNKNOWN: "It is not known whether the request for {} was carried out",
+    RequestOutcome.SKIPPED: "{} was skipped",
+}
+
+
 def describe(result: MemberResult) -> str:
-    """Returns a line such as `a: done (restarted successfully)`."""
-    detail = f" ({result.text})" if result.text and result.text != result.outcome else ""
-    return f"{result.member}: {result.outcome}{detail}"
+    """Returns the result for people, such as `The server on a was restarted.`"""
+    general = _GENERAL_SENTENCES[result.outcome].format(result.member)
+    return result.sentence or (f"{general}: {_ending(result.text)}" if result.text else f"{general}.")
+
+
+def _ending(text: str) -> str:
+    """Returns the text of a result as the end of a sentence, followed by its hint if it has one."""
+    reason, hint = split_hint(api_answers.reason(text))
+    return f"{reason.removesuffix('.')}. {hint}".rstrip()
 
 
 def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
@@ -241,12 +276,14 @@ def render(results: Sequence[MemberResult], *, already_printed: bool = False) ->
         | ({} if result.status is None else {"status": result.status})
         for result in results
     ]
-    failed = [describe(result) for result in results if result.outcome not in SUCCESSFUL]
-    in_part = 0 < len(failed) < len(results)
+    failed = [result for result in results if result.outcome not in SUCCESSFUL]
+    warnings: tuple[str, ...] = ()
+    if failed and (already_printed or len(failed) < len(results)):
+        warnings = (" ".join(("the command did not succeed on every member.", *map(describe, failed))),)
     return CommandOutput(
         () if already_printed else tuple(map(describe, results)),
         Table(("Member", "Result", "Detail"), rows),
         value,
-        (f"not done everywhere: {', '.join(failed)}",) if in_part or (failed and already_printed) else (),
+        warnings,
         exit_code(results),
     )

@@ -44,7 +44,7 @@ class ClusterMonitor:
         try:
             self.cluster = self.context.read_cluster(self.cluster.scope)
         except StoreUnreachable as error:
-            self.print(f"the DCS does not answer ({error}); waiting")
+            self.print(f"Waiting for the DCS, which does not answer ({error}).")
             return self.cluster
         for phase in self.phases(self.cluster):
             self.print(phase)

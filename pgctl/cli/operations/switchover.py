@@ -17,14 +17,13 @@ from pgctl.cli.operations import monitor
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import times
-from pgctl.cli.views import explain as explain_view
 from pgctl.dcs.store import Rejected
-from pgctl.model import election, failover_checks, health, holdups
+from pgctl.model import api_answers, election, event_text, failover_checks, health, holdups
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role, State
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
@@ -43,27 +42,44 @@ def is_promoted(before: Cluster, now: Cluster) -> bool:
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
-    """Returns a sentence for each phase that has been reached, in their order."""
-    demoted, former, leader = _last_demotion(now), before.leader_name, now.leader_member
-    lines = [f"poolers: {demoted.poolers}"] if demoted.poolers and demoted.at > _last_demotion(before).at else []
-    lines += [
-        f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _STOPPED_STATES
-    ]
-    earlier = {(event.at, event.member) for event in _events(before)}
-    lines += [
-        f"{event.member} disconnected {event.disconnected}, which held it up"
-        for event in _events(now)
-        if event.disconnected and (event.at, event.member) not in earlier
-    ]
-    if now.leader is None:
-        lines.append(f"{former} has given up the lease" if former else "no member holds the lease")
-    elif now.leader_name != former:
-        lines.append(f"{now.leader_name} holds the lease")
-        if leader is not None and health.is_leading(leader):
-            timeline = f" on timeline {leader.timeline}" if leader.timeline else ""
-            lines.append(f"{leader.name} is {'primary' if leader.role == Role.PRIMARY else 'standby leader'}{timeline}")
-            lines += [f"{name} follows {leader.name}" for name in monitor.standbys(before, now)[0]]
-    return tuple(lines)
+    """Returns a sentence for each phase that has been reached, in the order in which they happen.
+
+    A member's key lags behind the leader lock. So a phase counts as reached once a later one is, and what only the
+    members' events report is told afterwards, in the past tense.
+    """
+    phases = _former_leader_phases(before, now)
+    leader = now.leader_member
+    if not is_requested(before, now):
+        phases.append(f"{now.leader_name} has acquired the leader lock.")
+    if leader is not None and is_promoted(before, now):
+        role = "primary" if leader.role == Role.PRIMARY else "standby leader"
+        timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
+        phases.append(f"{leader.name} is the {role} now{timeline}.")
+        phases += [f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]]
+    given_up = now.leader_name == before.leader_name and now.failover_request is None
+    if given_up or waiting_for(before, now) is None:
+        earlier = {(event.at, event.member) for event in _events(before)}
+        news = (event for event in _events(now) if (event.at, event.member) not in earlier)
+        phases += dict.fromkeys(sentence for event in news for sentence in event_text.side_effects(event))
+    return tuple(phases)
+
+
+def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
+    """Returns how far the former leader has come. An agent releases the lock only after its primary has stopped."""
+    name = before.leader_name
+    if name is None:
+        return []
+    former = now.member(name)
+    stopped = f"The primary on {name} has stopped."
+    if now.leader_name == name:
+        state = former.state if former is not None else None
+        if state == State.STOPPING:
+            return [f"The primary on {name} is stopping."]
+        return [stopped] if state == State.STOPPED else []
+    if former is None:
+        return [f"{name} no longer holds the leader lock."]
+    was_primary = before.leader_member is not None and before.leader_member.role == Role.PRIMARY
+    return [*([stopped] if was_primary else []), f"{name} has released the leader lock."]
 
 
 def waiting_for(before: Cluster, now: Cluster) -> str | None:
@@ -80,12 +96,11 @@ def _events(cluster: Cluster) -> tuple[Event, ...]:
     return (*cluster.journal.events, *(event for member in cluster.members for event in member.recent_events))
 
 
-def _last_demotion(cluster: Cluster) -> Event:
-    demotions = (event for event in _events(cluster) if event.what == "demotion")
-    return max(demotions, key=lambda event: event.at, default=Event("", "demotion"))
-
-
-_STOPPED_STATES = (State.STOPPING, State.STOPPED)
+_WAITS = {
+    **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
+    **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
+}
+"""The id of a rule by which a leader delays a switchover → what it waits for."""
 _ARRIVAL_POLL_INTERVAL = 0.1
 """Seconds between two polls for whether a request has arrived."""
 _ANSWER_POLL_INTERVAL = 0.5
@@ -152,11 +167,11 @@ def check_request(
         known, silent = target.registered(cluster), list[str]()
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
         if request.candidate in health.silent(cluster):
-            mistyped, silent = [], [f"{request.candidate} is unreachable: look at pgctl-agent on its host."]
+            mistyped, silent = [], [f"{request.candidate} is unreachable. Check pgctl-agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
         goal = f"{action} to {request.candidate}" if request.candidate else action
         raise RequestRefused(
-            f"no {goal}",
+            f"the {goal} is not possible",
             detail="; ".join((own_words and blocker.own_text) or blocker.text for blocker in blockers),
             hint=" ".join(dict.fromkeys(filter(None, hints))),
         )
@@ -180,10 +195,10 @@ def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
     """Raises PgctlError if authentication fails in either direction. A request must not bypass that through the DCS."""
     for status in statuses.values():
         if status.refused:
-            problem = "the members do not let this program in, and nothing was requested"
+            problem = "the members refuse this command's credentials, so nothing was requested"
             hint = "Check ctl.authentication and ctl.certfile in the configuration."
             raise PgctlError(problem, detail=status.problem, hint=hint)
-        if "certificate" in status.problem.lower():
+        if status.access_problem in (AccessProblem.AGENT_CERTIFICATE, AccessProblem.EXPIRED_CERTIFICATE):
             hint = "Set ctl.cacert in the configuration, or use -k."
             raise PgctlError("the members' certificates cannot be verified", detail=status.problem, hint=hint)
 
@@ -261,7 +276,7 @@ def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: 
 
 def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> SentRequest:
     """Writes the request to the DCS. Raises PgctlError if another request was written meanwhile."""
-    context.print_message("no agent answers: the request is written to the DCS itself")
+    context.print_message("No agent answers, so the request is written to the DCS itself.")
     started = context.clock.now()
     # "by the store" is stored in the event history, so it keeps its wording
     signed = request._replace(by=f"{local_user()} (by the store)")
@@ -301,9 +316,9 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         if context.clock.now() >= deadline:
             if promoted:
                 late = [member for member in now.members if member.name in monitor.standbys(cluster, now)[1]]
-                remark = f"; not yet streaming: {missing}{member_operations.causes(context, late)}"
+                remark = f", but these members do not stream from it yet: {missing}{member_operations.causes(context, late)}"
                 return _promoted(request.candidate, now, seconds, remark)
-            detail = f"waited in vain for {missing}; it may still happen"
+            detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
         if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER:
             _explain_wait(context, now, following)
@@ -326,10 +341,12 @@ def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonit
     if now.leader_member is None:
         return
     (explanation,) = member_operations.explain(context, now.leader_member)
-    if waits := member_operations.step(explanation):
-        following.print(f"{now.leader_name}: {waits}")
-    elif explanation.get("sentence"):
-        following.print(f"{now.leader_name}: {explain_view.reason(explanation)}", str(explanation.get("rule")))
+    rule = str(explanation.get("rule") or "")
+    if step := member_operations.step(explanation):
+        following.print(f"{now.leader_name}: {step}")
+    elif rule in _WAITS:
+        detail = f" ({explanation['reason']})" if explanation.get("reason") else ""
+        following.print(f"{now.leader_name} {_WAITS[rule]}{detail}.", key=_WAITS[rule])
 
 
 def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
@@ -339,3 +356,19 @@ def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark
         detail = f"{leader} was promoted instead of {candidate}{remark}"
         return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
     return SwitchoverResult(ExitCode.DONE, "done", f"{leader} is the leader{remark}", leader, seconds)
+
+
+def describe(scope: str, action: str, result: SwitchoverResult) -> str:
+    """Returns the outcome for people. A success is a sentence, and anything else is worded to follow `warning:`."""
+    subject = f"{action} of {scope}"
+    reason = api_answers.reason(result.detail)
+    outcomes = {
+        "done": f"The {subject} is complete: {reason}.",
+        "scheduled": f"The {subject} is scheduled {reason}.",
+        "ordered": f"The {subject} was requested. `pgctl status` shows how it proceeds.",
+        "refused": f"the {subject} was refused: {reason}",
+        "failed": f"the {subject} failed: {reason}",
+        "elsewhere": f"the {subject} did not go as requested: {reason}",
+        "unknown": f"the outcome of the {subject} is not known: {reason}",
+    }
+    return outcomes[result.result]

@@ -46,11 +46,13 @@ class LoginProbe(NamedTuple):
     detail: str = ""
     slow: bool = False
     """The postmaster has started the session, which did not get ready in time."""
+    locked: bool = False
+    """New sessions wait for a lock on a system catalog."""
 
 
 def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: LoginProbe) -> LoginProbe:
     """Opens a session, and closes it. A postmaster that has started any process `since` then does not hang."""
-    if last.detail == _LOCKED and _logins_wait_for_lock(postmaster):
+    if last.locked and _logins_wait_for_lock(postmaster):
         return last  # another one would only take up a connection until the lock is released
     deadline = instance.after(LOGIN_WITHIN)
     try:
@@ -58,7 +60,7 @@ def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Log
         return own if own.cause is None else _session(instance, deadline, ELSEWHERE)
     except NoAnswer:
         if _logins_wait_for_lock(postmaster):
-            return LoginProbe(detail=_LOCKED)
+            return LoginProbe(detail=_LOCKED, locked=True)
         if postmasters.started_since(postmaster, since):
             return LoginProbe(detail="new sessions take seconds to start", slow=True)
         return LoginProbe(Cause.POSTMASTER)

@@ -148,7 +148,7 @@ def _agree(context: CommandContext, plan: Forecast, question: str, refused: str,
     """Says what will be done, and asks. Raises RequestRefused if there is a blocker."""
     if plan.problems:
         raise RequestRefused(refused, detail="; ".join(plan.problems), hint=hint)
-    context.print_message(*plan.steps, f"Writes wait {plan.writes.text}.")
+    context.print_message(*plan.steps, plan.writes.text)
     if not force:
         prompt.confirm(question)
 

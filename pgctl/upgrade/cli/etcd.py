@@ -84,5 +84,6 @@ def _result(result: MemberResult) -> MemberResult:
     if result.outcome is not RequestOutcome.DONE:
         return result
     if host.problem or host.outdated:
-        return MemberResult(result.member, RequestOutcome.FAILED, host.problem or "its etcd runs the former version still")
-    return MemberResult(result.member, RequestOutcome.DONE, f"etcd {host.running} runs")
+        return MemberResult(result.member, RequestOutcome.FAILED, host.problem or "its etcd still runs the former version")
+    sentence = f"etcd on {result.member} was restarted, and runs version {host.running} now."
+    return MemberResult(result.member, RequestOutcome.DONE, f"etcd {host.running} runs", sentence=sentence)

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import upgrade_status
 from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, poolers_wait
+from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, poolers_wait
 from pgctl.model.health import is_leading, is_streaming
 from pgctl.model.member import Member
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
@@ -13,6 +13,7 @@ from pgctl.primitives.units import show_bytes, show_seconds, show_version
 from pgctl.upgrade.cli import checks, hosts, rollback
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
+from pgctl.upgrade.cli.rollback import LOSS_UNTIL_COPIED, WAIT_AS_SWITCHOVER
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.objects import Way
 from pgctl.upgrade.rules import parts as live_upgrade
@@ -20,7 +21,8 @@ from pgctl.upgrade.rules import parts as live_upgrade
 _COPIED_A_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
 _WAIT = WritesWait(
-    "as long as pg_upgrade takes: some 5 to 30 s, more with many thousands of tables; their size does not matter"
+    "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
+    "whatever their size."
 )
 
 
@@ -42,8 +44,7 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
-    return Forecast("upgrade", tuple(steps), _WAIT, loss, _problems(cluster, found, Way.IN_PLACE))
+    return Forecast("upgrade", tuple(steps), _WAIT, LOSS_UNTIL_COPIED, _problems(cluster, found, Way.IN_PLACE))
 
 
 def _problems(cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = ()) -> tuple[str, ...]:
@@ -123,13 +124,13 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
             f"Some seconds later it has a standby, {' and '.join(parts.copies)}. Until then no member can take over."
         )
         steps += [f"The new data are copied to {', '.join(late)} afterwards."] if late else []
-        loss = "nothing, unless the new leader's host is lost in its first seconds"
+        loss = "No data will be lost, unless the new leader's host is lost in its first seconds."
     else:
         copied = f"The new data are copied to {', '.join(late)}: {size}. Until the first is done no member can take over."
         steps += [copied] if late else []
-        loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
+        loss = LOSS_UNTIL_COPIED
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    wait = "about as long as in a switchover" + (", and until that standby confirms them" if strict else "")
+    wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
     problems = _problems(cluster, found, Way.LIVE, parts.copies)
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
@@ -145,17 +146,22 @@ def forecast_under_way(cluster: Cluster) -> Forecast:
         f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and request nothing."
     )
     return Forecast(
-        "return" if plan.returns else "upgrade", (step,), WritesWait("no longer than without it"), "nothing more"
+        "return" if plan.returns else "upgrade",
+        (step,),
+        WritesWait("The command adds no pause of writes."),
+        "It loses no data.",
     )
 
 
 def forecast_cancel(cluster: Cluster) -> Forecast:
     """Returns the forecast of --cancel."""
     plan = cluster.upgrade
-    steps = [f"The {'rollback' if plan.returns else 'upgrade'} to PostgreSQL {plan.to} ends, and {plan.leader} serves on."]
+    steps = [
+        f"The {'rollback' if plan.returns else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
+    ]
     if plan.apart(plan.first) and not plan.returns:
         steps.append(f"{plan.first} is cloned from it, and becomes a standby again.")
-    return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), "nothing")
+    return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
 
 
 def describe_cancellation(cluster: Cluster) -> Iterator[str]:
@@ -191,7 +197,10 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
         else:
             steps += [f"{name} removes {path}" for path in host.kept]
     return Forecast(
-        "finish", tuple(steps), WritesWait(NO_WAIT), "what the former version alone has: nothing since the upgrade"
+        "finish",
+        tuple(steps),
+        WritesWait(NO_WAIT),
+        "The former version's files will be gone. All data of the present version is kept.",
     )
 
 

@@ -139,7 +139,8 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
-    return member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
+    results = member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
+    return [each.worded(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.") for each in results]
 
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:

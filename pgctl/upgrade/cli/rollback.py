@@ -9,6 +9,9 @@ from pgctl.model.upgrade import Step, UpgradePlan
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules import parts
 
+WAIT_AS_SWITCHOVER = "Writes will pause for about as long as in a switchover."
+LOSS_UNTIL_COPIED = "No data will be lost, unless the new leader's host is lost before a standby has copied its data."
+
 
 def wanted(cluster: Cluster, asked: bool | None) -> bool:
     """Whether to keep a rollback possible. The default is yes if the new leader would still have an eligible standby."""
@@ -59,10 +62,9 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         "Unlogged tables are empty afterwards.",
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
-    loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     missing = None if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
     problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
-    return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)
+    return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
 
 
 def forecast_fallback(cluster: Cluster) -> Forecast:
@@ -74,7 +76,9 @@ def forecast_fallback(cluster: Cluster) -> Forecast:
         "Sequences are moved past the values in their columns. Materialized views may be stale.",
         f"If {plan.first} returns, its data are set aside, and it becomes a standby.",
     )
-    return Forecast("return", steps, WritesWait("until it is promoted"), loss)
+    return Forecast(
+        "return", steps, WritesWait(f"Writes will resume when {plan.leader} is promoted."), f"The cluster loses {loss}."
+    )
 
 
 _NONE = "no member keeps a former major version that follows"

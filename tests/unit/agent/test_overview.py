@@ -148,7 +148,7 @@ def test_what_an_order_would_do(agent: Agent) -> None:
     site.lagging(agent)
     possible = json.loads(ask(agent, "/switchover?candidate=d")[1])
     assert (possible["result"], possible["problems"]) == ("possible", [])
-    assert "b will be stopped and become a standby; d will be promoted." in possible["steps"]
+    assert "b will be stopped and become a standby, and d will be promoted." in possible["steps"]
     refused = json.loads(ask(agent, "/switchover?candidate=c")[1])
     assert "c is 20 GB behind" in refused["problems"][0]
     restart = json.loads(ask(agent, "/restart?member=b")[1])

@@ -194,7 +194,7 @@ def test_an_order_shows_what_it_would_do_before_it_is_sent(page: Browser, agent:
     assert page.evaluate("document.querySelector('#yes')") is None, "there is an objection"
     page.evaluate("document.querySelector('#close').click()")
     click(page, "switchover", "d")
-    page.wait_for(DIALOG, lambda text: "d will be promoted" in text and "Writes wait" in text)
+    page.wait_for(DIALOG, lambda text: "d will be promoted" in text and "Writes will pause" in text)
     assert agent.orders.empty
     page.evaluate("document.querySelector('#yes').click()")
     order = next_order(agent)

@@ -50,7 +50,7 @@ def test_restart_takes_standbys_first_and_the_leader_last(prod: FakeCluster) -> 
     result = prod.run("restart", "prod", "--force")
     assert result.exit_code == 0, result.stderr
     assert order == ["b", "c", "a"]
-    assert result.stdout == "".join(f"{name}: done (restarted successfully)\n" for name in order)
+    assert result.stdout == "".join(f"The server on {name} was restarted.\n" for name in order)
 
 
 def test_restart_takes_the_leader_first_where_a_shared_setting_shrinks(prod: FakeCluster) -> None:
@@ -70,7 +70,7 @@ def test_restart_goes_on_past_a_member_that_is_away(prod: FakeCluster) -> None:
     prod.member("b", reachable=False)
     result = prod.run("restart", "--force")
     assert result.exit_code == 1
-    assert "b: unreachable" in result.stderr
+    assert "b is unreachable" in result.stderr
     assert prod.agent("c").changes() and prod.agent("a").changes()
 
 
@@ -79,7 +79,7 @@ def test_restart_stops_when_a_server_does_not_come_up(prod: FakeCluster) -> None
     prod.agent("b").answers["POST", "/restart"] = (503, "restart failed: no space left")
     result = prod.run("restart", "--force")
     assert result.exit_code == 1
-    assert "because b did not" in result.stdout
+    assert "was skipped: b did not" in result.stdout
     assert not prod.agent("a").changes()
 
 
@@ -92,7 +92,7 @@ def test_pending_restart_from_cron_is_quiet(prod: FakeCluster) -> None:
     assert (one.exit_code, one.stdout, one.stderr) == (0, "", "")
     assert prod.agent("c").changes() == [("POST", "/restart", {"restart_pending": True})]
     assert not prod.agent("a").changes() and not prod.agent("b").changes()
-    assert prod.run("restart", "--pending", "--force", "-v").stdout == "c: done (restarted successfully)\n"
+    assert prod.run("restart", "--pending", "--force", "-v").stdout == "The server on c was restarted.\n"
 
 
 def test_pending_restart_from_cron_says_one_line_when_it_fails(prod: FakeCluster) -> None:
@@ -100,7 +100,7 @@ def test_pending_restart_from_cron_says_one_line_when_it_fails(prod: FakeCluster
     result = prod.run("restart", "--pending", "--force")
     assert result.exit_code == 1
     assert result.stdout == ""
-    assert len(result.stderr.splitlines()) == 1 and "c: unreachable" in result.stderr
+    assert len(result.stderr.splitlines()) == 1 and "c is unreachable" in result.stderr
 
 
 def test_runs_at_the_same_time_restart_each_server_once(prod: FakeCluster, while_waiting) -> None:
@@ -127,7 +127,7 @@ def test_restart_says_whom_it_waits_for(prod: FakeCluster, while_waiting) -> Non
     prod.member("c", state="restarting")
     while_waiting(lambda: prod.member("c"))
     lines = prod.run("restart", "b", "--force").stdout.splitlines()
-    assert lines == ["c: restarts on another request, and is waited for", "b: done (restarted successfully)"]
+    assert lines == ["c: waiting for the end of a restart that someone else has requested", "The server on b was restarted."]
 
 
 def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: FakeCluster, while_waiting) -> None:
@@ -136,7 +136,7 @@ def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: 
     while_waiting(lambda: prod.member("b", state="start failed"))
     prod.member("c", pending_restart=True, pending_restart_reason=REASON)
     result = prod.run("restart", "--pending", "--force")
-    assert result.exit_code == 1 and "because b did not" in result.stderr
+    assert result.exit_code == 1 and "was skipped: b did not" in result.stderr
     assert not prod.agent("c").changes()
 
 
@@ -185,7 +185,7 @@ def test_restart_is_scheduled_with_its_conditions(prod: FakeCluster) -> None:
     assert prod.agent("b").changes() == [
         ("POST", "/restart", {"postgres_version": "16.5", "schedule": "2099-01-01T10:00:00+02:00", "timeout": "2min"})
     ]
-    assert "restarts at 2099-01-01T10:00:00+02:00" in result.stdout
+    assert "will restart at 2099-01-01T10:00:00+02:00" in result.stdout
 
 
 def test_restart_results_for_programs(prod: FakeCluster) -> None:
@@ -232,7 +232,7 @@ def test_reload_goes_to_all_at_once_and_a_silent_member_delays_nobody(prod: Fake
         (401, "no auth header received", "(check ctl.authentication in"),
         (403, "client certificate required", "(check ctl.certfile in"),
         (403, "Access is denied", "(check the member's restapi.allowlist in"),
-        (403, "this account may read", "may read)"),
+        (403, "this account may read", "may read."),
     ],
 )
 def test_a_refusal_of_access_is_a_failure_with_advice(prod: FakeCluster, status: int, text: str, advice: str) -> None:
@@ -308,7 +308,7 @@ def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) 
     result = prod.run("reinit", "b", "--force", "--wait")
     assert result.exit_code == 0, result.stderr
     assert "12 MB of 24 MB" in result.stdout
-    assert result.stdout.endswith("b: done (is reinitialized and streams)\n")
+    assert result.stdout.endswith("b is reinitialized and streams.\n")
     assert agent.changes() == [("POST", "/reinitialize", {"force": True, "from_leader": False})]
 
 
@@ -332,7 +332,7 @@ def test_the_leader_lock_moves_before_the_leader_s_server_restarts(prod: FakeClu
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     result = prod.run("restart", "--switchover", "--force")
     assert result.exit_code == 0, result.stderr
-    assert result.stdout.endswith("a: done (restarted as a standby: b is the leader; writes waited 0.40s)\n"), result.stdout
+    assert result.stdout.endswith("restarted as a standby, and b is the leader. Writes paused for about 0.4 s.\n")
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a"})]
     assert [len(prod.agent(name).changes()) for name in ("b", "c")] == [1, 1]
 
@@ -379,7 +379,7 @@ def test_where_the_leader_lock_cannot_move_the_leader_s_server_is_left_alone(pro
 
 def test_the_leader_lock_does_not_move_where_the_server_is_new_enough(prod: FakeCluster) -> None:
     order = ("restart", "a", "--switchover", "--force", "--pg-version")
-    assert "conditions are not met" in prod.run(*order, "16.4").stdout
+    assert "does not need a restart" in prod.run(*order, "16.4").stdout
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     assert "restarted as a standby" in prod.run(*order, "16.5").stdout
 
@@ -391,8 +391,8 @@ def test_a_dry_run_says_what_would_be_restarted_or_copied_and_who_would_not_take
     assert restarted.exit_code == 0 and restarted.stdout.startswith("b is restarted, and streams again.\nc is"), (
         restarted.stdout
     )
-    assert "unknown time" in restarted.stdout
-    assert "writes would wait: not at all" in prod.run("restart", "b", "--dry-run").stdout
+    assert "not known for how long" in restarted.stdout
+    assert "Writes will not pause." in prod.run("restart", "b", "--dry-run").stdout
     copied = prod.run("reinit", "b", "--dry-run")
     assert copied.exit_code == 0 and "c could take over" in copied.stdout
     prod.agent("b").answers["GET", "/explain"] = (200, {"job": {"name": "clone", "ended": False}})
@@ -415,7 +415,8 @@ def test_forget_asks_the_leader_for_each_member_that_is_gone(prod: FakeCluster) 
     prod.put("status", {"optime": 1, "retain_slots": ["a", "b", "c", "old_1", "old_2"]})
     prod.agent("a").answers[FORGOTTEN] = (200, "forgotten")
     result = prod.run("forget", "old-1", "old_2", "--force")
-    assert (result.exit_code, result.stdout) == (0, "old-1: done\nold_2: done\n"), result.stderr
+    forgotten = "".join(f"{name} is forgotten, and no longer counts as a member.\n" for name in ("old-1", "old_2"))
+    assert (result.exit_code, result.stdout) == (0, forgotten), result.stderr
     assert prod.agent("a").changes() == [(*FORGOTTEN, {"member": "old-1"}), (*FORGOTTEN, {"member": "old_2"})]
     prod.agent("a").answers[FORGOTTEN] = (501, "Server does not support this operation")
     (refused,) = json.loads(prod.run("forget", "prod", "old-1", "--force", "-f", "json").stdout)
@@ -438,7 +439,7 @@ def test_forget_waits_until_the_key_is_gone(prod: FakeCluster, while_waiting) ->
     assert not prod.agent("a").changes()
     while_waiting(lambda: prod.store.delete("members/b", budget=BUDGET))
     result = prod.run("forget", "b", "--force")
-    assert result.exit_code == 0 and result.stdout.endswith("b: done\n"), result.stderr
+    assert result.exit_code == 0 and "b is forgotten" in result.stdout, result.stderr
 
 
 def test_forget_refuses_a_member_that_is_there(prod: FakeCluster) -> None:
@@ -535,13 +536,13 @@ def test_flush_restart_cancels_what_is_scheduled(prod: FakeCluster) -> None:
     prod.agent("b").answers["DELETE", "/restart"] = (200, "scheduled restart deleted")
     result = prod.run("flush", "prod", "restart", "--force")
     assert result.exit_code == 0
-    assert "b: done (scheduled restart deleted)" in result.stdout
-    assert "c: already so" in result.stdout
+    assert "The scheduled restart of b was cancelled." in result.stdout
+    assert "No restart of c is scheduled." in result.stdout
     assert not prod.agent("c").changes()
 
 
 def test_flush_switchover_asks_the_leader_then_the_store(prod: FakeCluster) -> None:
-    assert "no switchover is scheduled" in prod.run("flush", "switchover").stdout
+    assert "No switchover of prod is scheduled" in prod.run("flush", "switchover").stdout
     prod.put("failover", {"leader": "a", "scheduled_at": "2099-01-01T00:00:00+00:00"})
     prod.agent("a").answers["DELETE", "/switchover"] = (200, "scheduled switchover deleted")
     assert prod.run("flush", "prod", "switchover").exit_code == 0
@@ -583,9 +584,9 @@ def test_remove_without_anybody_to_ask(prod: FakeCluster) -> None:
     ("command", "code", "said"),
     [
         (("reinit", "d", "--force"), 1, "d"),
-        (("explain", "d"), 1, "d: the address of its API is not known: look at pgctl-agent on its host"),
+        (("explain", "d"), 1, "d: the address of its API is not known. Check pgctl-agent on its host"),
         (("dsn", "-m", "d"), 1, "the address of d is not known, as it is unreachable"),
-        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable: look at pgctl-agent on its host"),
+        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable. Check pgctl-agent on its host"),
         (("reload", "--force"), 1, "d"),
     ],
     ids=lambda value: value[0] if isinstance(value, tuple) else "",

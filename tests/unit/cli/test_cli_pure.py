@@ -231,7 +231,7 @@ def test_standings_of_a_switchover() -> None:
     ]
     assert [switchover.waiting_for(before, step) for step, _ in steps] == [wanted for _, wanted in steps]
     assert [switchover.is_promoted(before, step) for step, _ in steps] == [False, False, False, True, True, True]
-    assert switchover.describe_phases(before, steps[5][0])[-1] == "c follows b"
+    assert switchover.describe_phases(before, steps[5][0])[-1] == "c streams from b."
 
 
 def test_a_standby_that_did_not_stream_before_is_not_waited_for() -> None:
@@ -239,15 +239,28 @@ def test_a_standby_that_did_not_stream_before_is_not_waited_for() -> None:
     assert switchover.waiting_for(before, cluster("b", primary("b", 4), standby("a", 4))) is None
 
 
-def test_what_became_of_the_poolers_is_told_once_the_leader_says_it() -> None:
+def test_the_phases_of_a_switchover_appear_in_their_order_although_member_keys_lag() -> None:
     def demoted(at: str) -> Event:
         return Event(at, "demotion", "a", poolers=f"paused at {at}")
 
     before = cluster("a", primary("a"), standby("b"))._replace(journal=Journal((demoted("2026-01-01"),)))
-    assert switchover.describe_phases(before, before) == ()
-    says = standby("a", state="stopped")._replace(recent_events=(demoted("2026-01-02"),))
-    told = ("poolers: paused at 2026-01-02", "a is stopped", "a has given up the lease")
-    assert switchover.describe_phases(before, before._replace(leader=None, members=(says,))) == told
+    reports = {"recent_events": (demoted("2026-01-02"),)}
+    readings = [
+        before,
+        cluster("a", primary("a")._replace(state="stopping"), standby("b")),
+        cluster(None, primary("a")._replace(state="stopping"), standby("b")),
+        cluster("b", standby("a", state="stopped", replication=None)._replace(**reports), standby("b")),
+        cluster("b", standby("a", 4)._replace(**reports), primary("b", 4)),
+    ]
+    assert list(dict.fromkeys(phase for now in readings for phase in switchover.describe_phases(before, now))) == [
+        "The primary on a is stopping.",
+        "The primary on a has stopped.",
+        "a has released the leader lock.",
+        "b has acquired the leader lock.",
+        "b is the primary now, on timeline 4.",
+        "a streams from b.",
+        "Before the stop, the poolers were asked to hold their clients (paused at 2026-01-02).",
+    ]
 
 
 def test_progress_of_a_copy() -> None:

@@ -6,7 +6,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 def test_reinit_does_not_call_done_what_has_only_begun(prod: FakeCluster) -> None:
     prod.agent("b").answers["POST", "/reinitialize"] = (200, "reinitialize started")
     result = prod.run("reinit", "b", "--force")
-    assert (result.exit_code, result.stdout) == (0, "b: started (--wait reports how it ends)\n")
+    assert result.exit_code == 0 and result.stdout.startswith("The reinitialization of b has started. With --wait")
 
 
 def test_programs_are_told_that_the_request_is_done(prod: FakeCluster) -> None:

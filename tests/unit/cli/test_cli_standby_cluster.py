@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from pgctl.rest import schema
+from pgctl.model.api_answers import ApiAnswer
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, Reply
 
 REMOTE = {"host": "db1.example", "port": 5433}
@@ -40,7 +40,7 @@ def test_a_cluster_is_demoted_and_followed_to_its_end(prod: FakeCluster) -> None
 
 def test_where_agents_ask_nobody_who_they_are_the_store_is_written(prod: FakeCluster) -> None:
     """They take a remote primary from their own hosts alone; this program may write to the store."""
-    prod.agent("a").answers["PATCH", "/config"] = (403, f"nothing was stored: {schema.ASKS_NO_LOGIN}")
+    prod.agent("a").answers["PATCH", "/config"] = (403, f"nothing was stored: {ApiAnswer.ASKS_NO_LOGIN}")
     prod.run("--timeout", "1", "demote-cluster", "--host", "remote", "--force")
     stored = prod.get("config")
     assert isinstance(stored, dict) and stored["standby_cluster"] == {"host": "remote"}

@@ -45,11 +45,12 @@ def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeClus
     assert result.exit_code == 0, result.stderr
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a", "candidate": "b"})]
     told = [line.split("s  ", 1)[1] for line in result.stdout.splitlines() if "s  " in line]
-    expected = ["a is stopping", "a has given up the lease", "b holds the lease", "b is primary on timeline 4"]
-    followed = ["a follows b", "c follows b"]  # each when it does; neither waits for the other
+    expected = ["The primary on a is stopping.", "The primary on a has stopped.", "a has released the leader lock.",
+                "b has acquired the leader lock.", "b is the primary now, on timeline 4."]  # fmt: skip
+    followed = ["a streams from b.", "c streams from b."]  # each when it does; neither waits for the other
     seen = [line for line in told if line in expected + followed]
-    assert (seen[:4], sorted(seen[4:])) == (expected, followed)
-    assert result.stdout.endswith("switchover of prod: done, b is the leader\n")
+    assert (seen[:5], sorted(seen[5:])) == (expected, followed)
+    assert result.stdout.endswith("The switchover of prod is complete: b is the leader.\n")
 
 
 def test_switchover_for_programs_is_one_object(prod: FakeCluster) -> None:
@@ -65,7 +66,7 @@ def test_switchover_for_programs_is_one_object(prod: FakeCluster) -> None:
         "to": "c",
     }
     assert found["seconds"] > 0
-    assert "c holds the lease" in result.stderr
+    assert "c has acquired the leader lock" in result.stderr
 
 
 def test_another_node_than_asked_for_is_no_success(prod: FakeCluster) -> None:
@@ -85,7 +86,7 @@ def test_every_objection_is_named_and_nothing_is_ordered(prod: FakeCluster) -> N
 
 def test_a_mistyped_candidate_is_named_with_the_nearest_member(prod: FakeCluster) -> None:
     result = prod.run("switchover", "--candidate", "bb", "--force")
-    assert result.exit_code == 1 and "no switchover to bb: " in result.stderr
+    assert result.exit_code == 1 and "the switchover to bb is not possible: " in result.stderr
     assert 'Did you mean "b"?' in result.stderr
 
 
@@ -119,7 +120,7 @@ def test_a_refusal_by_the_agent_is_a_failure(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = (412, "switchover is not possible: no good candidates have been found")
     result = prod.run("switchover", "--force")
     assert result.exit_code == 1
-    assert "refused, switchover is not possible" in result.stderr
+    assert "was refused: switchover is not possible" in result.stderr
 
 
 def test_an_order_that_the_leader_closes_failed(prod: FakeCluster) -> None:
@@ -159,7 +160,7 @@ def test_no_end_in_sight_is_unknown(prod: FakeCluster) -> None:
     result = prod.run("--timeout", "2", "switchover", "--force")
     ended.set()
     assert result.exit_code == 3
-    assert "waited in vain for another leader" in result.stderr
+    assert "stopped waiting for another leader" in result.stderr
 
 
 def test_without_the_leaders_agent_any_other_is_told(prod: FakeCluster) -> None:
@@ -213,14 +214,14 @@ def test_a_written_intent_is_followed_too(prod: FakeCluster, while_waiting) -> N
     while_waiting(lambda: promote(prod, "b"))
     result = prod.run("switchover", "--candidate", "b", "--force")
     assert result.exit_code == 0, result.stderr
-    assert result.stdout.endswith("done, b is the leader\n")
+    assert result.stdout.endswith("complete: b is the leader.\n")
 
 
 def test_scheduled_is_echoed_with_its_zone(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = (202, "Switchover scheduled")
     result = prod.run("switchover", "--scheduled", "2099-01-01T10:00+02:00", "--force")
     assert result.exit_code == 0
-    assert result.stdout == "switchover of prod: scheduled, for 2099-01-01T10:00:00+02:00\n"
+    assert result.stdout == "The switchover of prod is scheduled for 2099-01-01T10:00:00+02:00.\n"
     assert prod.agent("a").changes()[0][2]["scheduled_at"] == "2099-01-01T10:00:00+02:00"
 
 
@@ -302,8 +303,8 @@ def test_a_dry_run_tells_how_long_writes_waited_the_last_times(prod: FakeCluster
     result = prod.run("switchover", "--dry-run")
     assert result.exit_code == 0, result.stderr
     assert "a will be stopped" in result.stdout and "most advanced of b, c" in result.stdout
-    assert "(2030-01-03); 0.31s to 1.2s" in result.stdout
-    assert "could be lost: nothing" in result.stdout
+    assert "(2030-01-03). The last 2 pauses were between 0.3 s and 1.2 s." in result.stdout
+    assert "No data will be lost" in result.stdout
     found = json.loads(prod.run("switchover", "--dry-run", "--scheduled", "+1h", "-f", "json").stdout)
     assert (found["result"], found["writes_wait_s"], found["problems"]) == ("possible", 0.314, [])
     assert found["steps"][0].startswith("At ")
@@ -318,7 +319,7 @@ def test_a_dry_run_forecasts_a_long_replay(prod: FakeCluster) -> None:
     prod.member("b", lag=OPTIME - at, replay_lsn=OPTIME)
     prod.member("c", lag=OPTIME - at)
     result = prod.run("switchover", "--candidate", "b", "--dry-run")
-    expected = "writes would wait: 7.9s to 79s, for b has 750 MB of WAL to replay first\n"
+    expected = "Writes will pause for 7.9s to 79s, because b must replay 750 MB of WAL first.\n"
     assert result.exit_code == 0 and expected in result.stdout, result.stdout
     assert "of WAL to replay first" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
     assert "of WAL to replay first" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
@@ -334,11 +335,11 @@ def test_a_dry_run_meets_the_objections_of_the_order(prod: FakeCluster) -> None:
 def test_a_dry_run_of_a_failover_says_what_could_be_lost(prod: FakeCluster) -> None:
     prod.member("b", lag=1024 * 1024)
     led = prod.run("failover", "--candidate", "b", "--dry-run")
-    assert "now 1 MB" in led.stdout, led.stdout
+    assert "At present that is 1 MB" in led.stdout, led.stdout
     prod.member("b", lag=3 * 1024 * 1024)
     prod.store.delete("leader", budget=BUDGET)
     lost = prod.run("failover", "--candidate", "b", "--dry-run")
-    assert "could be lost: 3 MB" in lost.stdout, lost.stdout
+    assert "lacks 3 MB of WAL, which will be lost" in lost.stdout, lost.stdout
     assert "refused already" in lost.stdout
 
 

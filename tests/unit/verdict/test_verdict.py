@@ -10,6 +10,7 @@ from pgctl.model.cluster import Status
 from pgctl.model.events import Event
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
+from pgctl.model.peer_status import AccessProblem
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
@@ -181,7 +182,7 @@ def test_a_standby_cluster_is_down_only_without_a_leader(leader):
 def test_without_an_eligible_standby_the_best_manual_failover_is_named():
     cluster = site.cluster("b", "c", leader=None, status=Status(Lsn(END + 20 * MB)))
     cluster = site.changed(cluster, "b", receive_lsn=Lsn(END - MB), replay_lsn=Lsn(END - MB))
-    assert "`pgctl failover prod --candidate c`, which loses 20 MB" in judge.judge(read(cluster)).problems[0].remedy
+    assert "`pgctl failover prod --candidate c`. c lacks 20 MB" in judge.judge(read(cluster)).problems[0].remedy
 
 
 def test_a_stopped_cluster_is_to_be_started_not_failed_over():
@@ -244,7 +245,7 @@ def test_unlogged_tables_are_no_trouble_but_not_lossless():
     verdict = judge.judge(with_body(reading, "a", replication=[{"application_name": "c", "sync_state": "sync"}]))
     assert (verdict.level, verdict.failover.lossless) == (Level.HEALTHY, False) and "unlogged" in checks(verdict.advice)
     told = forecast.of_switchover(reading.cluster, FailoverRequest("a"), reading.statuses)
-    assert told.loss == "the rows of unlogged tables (shop.public.carts), and no WAL"
+    assert told.loss.endswith("all WAL, but the rows of unlogged tables (shop.public.carts) will be lost.")
 
 
 def test_two_writable_servers_are_a_problem():
@@ -282,6 +283,7 @@ def test_one_dead_proxy_of_three_and_a_standby_that_none_reaches_are_risks():
 
 
 def test_an_expired_certificate_is_to_be_renewed():
-    reading, problem = read(healthy(), lost="b"), "the agent on b refused the client certificate: expired on 2020-01-01"
-    answers = tuple(replace(each, refused=True, problem=problem) if each.name == "b" else each for each in reading.answers)
+    reading = read(healthy(), lost="b")
+    expired = {"refused": True, "access_problem": AccessProblem.EXPIRED_CERTIFICATE}
+    answers = tuple(replace(each, **expired) if each.name == "b" else each for each in reading.answers)
     assert judge.judge(replace(reading, answers=answers)).risks[0].remedy.startswith("renew")

@@ -92,9 +92,8 @@ async function foretold(path) {
     const steps = found.steps.map(text => make("p", {}, text))
     const objections = found.problems.map(text => make("p", {class: "bad"}, icon("bad"), ` ${sentence(text)}`))
     if (objections.length) return [make("div", {}, make("p", {}, "Not possible now:"), objections), false]
-    const costs = [["Writes wait", found.writes_wait], ["Could be lost", found.could_be_lost]]
-    const rows = costs.flatMap(([what, how]) => [make("dt", {}, what), make("dd", {}, how)])
-    return [make("div", {}, steps, make("dl", {}, rows)), true]
+    const costs = [found.writes_wait, found.could_be_lost].map(text => make("p", {}, make("strong", {}, text)))
+    return [make("div", {}, steps, costs), true]
   } catch {
     return [make("p", {class: "bad"}, "The agent does not say what that would do."), false]
   }

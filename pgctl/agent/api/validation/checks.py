@@ -16,6 +16,7 @@ from pgctl.agent.api.validation.request import (
 )
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.model import failsafe
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failsafe import Ping
 from pgctl.model.member import Role
 from pgctl.model.values import json_values
@@ -96,7 +97,7 @@ def stop(change: ChangeRequest) -> Reply | AcceptedCommand:
     if not view.settings.pause:
         raise Refused(409, "a server is stopped only in maintenance mode")
     if view.running is not None:
-        raise Refused(503, f"{view.running.job.name} already in progress")
+        raise Refused(503, f"{view.running.job.name} {ApiAnswer.BUSY}")
     return accepted(change, None, STOP_WITHIN)
 
 

@@ -35,7 +35,13 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
         results: tuple[MemberResult, ...] = (_cancel_switchover(context, cluster),)
     else:
         results = _cancel_restarts(context, target.select_members(cluster, names, role), force)
-    return context.print_output(member_operations.render(results))
+    return context.print_output(member_operations.render([_with_sentence(result, what) for result in results]))
+
+
+def _with_sentence(result: MemberResult, what: str) -> MemberResult:
+    result = result.worded(RequestOutcome.ALREADY, f"No {what} of {result.member} is scheduled.")
+    how = "" if result.status is not None else " in the DCS itself, because no agent answered"
+    return result.worded(RequestOutcome.DONE, f"The scheduled {what} of {result.member} was cancelled{how}.")
 
 
 def _cancel_restarts(context: CommandContext, members: tuple[Member, ...], force: bool) -> tuple[MemberResult, ...]:

@@ -9,6 +9,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.model import health
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.model.values import json_values
@@ -158,7 +159,9 @@ def explain_result(name: str, result: MemberResult) -> MemberResult:
     if result.status == 501:
         text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"
         return MemberResult(name, RequestOutcome.REFUSED, text, result.status)
-    return result._replace(member=name, text="" if result.text == "forgotten" else result.text)
+    remark = "" if result.answer is ApiAnswer.FORGOTTEN else result.text
+    sentence = f"{name} is {remark}." if remark else f"{name} is forgotten, and no longer counts as a member."
+    return result._replace(member=name, text=remark).worded(RequestOutcome.DONE, sentence)
 
 
 def followers(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:

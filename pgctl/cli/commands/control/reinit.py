@@ -10,6 +10,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import of_reinit, reinit_step
 from pgctl.model.member import Member, nothing
@@ -75,8 +76,10 @@ def reinit(
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
         ]
         final = member_operations.follow(context, started, lambda now, explained: compare(before[now.name], now, explained))
-        return context.print_output(member_operations.render([final.get(result.member, result) for result in results]))
-    return context.print_output(member_operations.render(results)._replace(pretty=tuple(map(_describe_request, results))))
+        ended = [final.get(result.member, result) for result in results]
+        worded = [each.worded(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
+        return context.print_output(member_operations.render(worded))
+    return context.print_output(member_operations.render([_only_started(result) for result in results]))
 
 
 def _why_data_go_first(context: CommandContext, members: Sequence[Member]) -> dict[str, str]:
@@ -131,15 +134,15 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
 
 def explain_result(result: MemberResult) -> MemberResult:
     """Reports a busy member as a refusal, with the option that overrides it."""
-    if result.outcome is RequestOutcome.FAILED and result.text.endswith("already in progress"):
+    if result.outcome is RequestOutcome.FAILED and result.answer is ApiAnswer.BUSY:
         return MemberResult(result.member, RequestOutcome.REFUSED, f"{result.text}; --force cancels it", result.status)
     return result
 
 
-def _describe_request(result: MemberResult) -> str:
+def _only_started(result: MemberResult) -> MemberResult:
     """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
-    accepted = result.outcome is RequestOutcome.DONE
-    return f"{result.member}: started (--wait reports how it ends)" if accepted else member_operations.describe(result)
+    sentence = f"The reinitialization of {result.member} has started. With --wait the command reports how it ends."
+    return result.worded(RequestOutcome.DONE, sentence)
 
 
 def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:

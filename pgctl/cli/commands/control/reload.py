@@ -5,6 +5,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.primitives.errors import ExitCode
 from pgctl.rest import schema
 
@@ -30,7 +31,11 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
 
 def explain_result(result: MemberResult) -> MemberResult:
     """Reports 202 as done. Agents answer 202, or 200 when there is nothing to apply. Patroni reloads a moment later."""
-    if result.outcome is RequestOutcome.SCHEDULED:
-        text = "reads its file again now" if result.text == "reload scheduled" else result.text
-        return result._replace(outcome=RequestOutcome.DONE, text=text)
-    return result
+    if result.outcome not in (RequestOutcome.SCHEDULED, RequestOutcome.DONE):
+        return result
+    result = result._replace(outcome=RequestOutcome.DONE)
+    if result.answer is ApiAnswer.RELOAD_SCHEDULED:
+        return result._replace(text="reads its file again now", sentence=f"{result.member} is reloading its configuration.")
+    reloaded = f"{result.member} has reloaded its configuration"
+    is_complete = result.answer is ApiAnswer.RELOADED or not result.text
+    return result._replace(sentence=f"{reloaded}." if is_complete else f"{reloaded}: {result.text}.")

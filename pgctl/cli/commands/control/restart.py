@@ -17,6 +17,7 @@ from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcom
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
 from pgctl.model import restarts
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast, of_restart
 from pgctl.model.member import Member, State
@@ -191,7 +192,7 @@ def _restart(
     down: str | None = None
     for place, member in enumerate(members):
         if down is not None:
-            result = MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up as configured")
+            result = MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up as configured")
         else:
             later = [each.name for each in members[place + 1 :]]
             member_operations.announce_restart(context, member.name, later)
@@ -230,7 +231,7 @@ def _restart_in_turn(
                 _await_replay(context, cluster, member.name)
                 cluster, down = _await_others(context, scope, until, others)
             if down is not None:
-                return MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
+                return MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up again")
             if cluster is not None and options.pending and (left := _left_alone(cluster, member.name, options, last=last)):
                 return left
         if options.switchover:
@@ -241,7 +242,7 @@ def _restart_in_turn(
                 return moved
         result = member_operations.restart(context, member, request_body(options), timeout)
         result = explain_result(result, options)
-        if not options.pending or "already in progress" not in result.text or context.clock.now() >= until:
+        if not options.pending or result.answer is not ApiAnswer.BUSY or context.clock.now() >= until:
             return result
         others.add(member.name)
         context.clock.sleep(_ASK_AGAIN)
@@ -250,14 +251,14 @@ def _restart_in_turn(
 def _left_alone(cluster: Cluster, name: str, options: RestartOptions, *, last: bool) -> MemberResult | None:
     """The result for a member that is not to be restarted for pending settings after all, as the cluster is now."""
     if not options.insist and (why := restarts.blocker(cluster)) is not None:
-        return MemberResult(name, RequestOutcome.SKIPPED, f"because {why}")
+        return MemberResult(name, RequestOutcome.SKIPPED, why)
     member = cluster.member(name)
     if member is not None and last and restarts.in_vain(member.pending_restart_reason):
         first = "is restarted" if restarts.shrinking(cluster.leader_member) else "has less, and that is replayed here"
         text = f"{', '.join(restarts.waiting(member))} cannot be lowered until the leader {first}"
         return MemberResult(name, RequestOutcome.SKIPPED, text)
     if member is not None and options.insist and not member.pending_restart:
-        return MemberResult(name, RequestOutcome.ALREADY, "nothing to do: the conditions are not met")
+        return leader_restart.not_needed(name)
     return None
 
 
@@ -267,7 +268,7 @@ def _has_to_replay(cluster: Cluster, name: str) -> bool:
 
 
 def _await_replay(context: CommandContext, cluster: Cluster, name: str) -> None:
-    context.print_progress(name, "has yet to replay the leader's lowered limits, and is waited for")
+    context.print_progress(name, "waiting until it has replayed the leader's lowered limits")
     deadline = Instant(context.clock.now() + _REPLAY_WITHIN + cluster.settings.loop_wait)
     with suppress(StoreUnreachable):
         context.read_until(cluster.scope, deadline, lambda now: not _has_to_replay(now, name), _POLL_INTERVAL)
@@ -287,7 +288,7 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
         if left <= 0 or not in_transition:
             return cluster, not_running[0].name if not_running else None
         for name in in_transition:
-            context.print_progress(name, "restarts on another request, and is waited for")
+            context.print_progress(name, "waiting for the end of a restart that someone else has requested")
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))
 
 
@@ -304,9 +305,10 @@ def request_body(options: RestartOptions) -> dict[str, object]:
 def explain_result(result: MemberResult, options: RestartOptions) -> MemberResult:
     """Rewords an answer. Unmet conditions leave nothing to do, which is not a failure."""
     if result.outcome is RequestOutcome.SCHEDULED and options.scheduled_at:
-        return result._replace(text=f"restarts at {times.to_text(options.scheduled_at)}")
-    if result.status == 503 and "conditions are not satisfied" in result.text:
-        return result._replace(outcome=RequestOutcome.ALREADY, text="nothing to do: the conditions are not met")
+        at = times.to_text(options.scheduled_at)
+        return result._replace(text=f"restarts at {at}", sentence=f"The server on {result.member} will restart at {at}.")
+    if result.answer is ApiAnswer.CONDITIONS_UNMET:
+        return leader_restart.not_needed(result.member)._replace(status=result.status)
     if result.status == 409:
         return result._replace(text="another restart is scheduled; --force replaces it")
     return result
@@ -314,5 +316,4 @@ def explain_result(result: MemberResult, options: RestartOptions) -> MemberResul
 
 def left_down(result: MemberResult) -> bool:
     """Whether the server may have been stopped and not started again."""
-    failed = "restart failed" in result.text or "still starting" in result.text
-    return (result.outcome is RequestOutcome.FAILED and failed) or result.outcome is RequestOutcome.UNKNOWN
+    return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN

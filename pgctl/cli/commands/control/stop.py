@@ -46,7 +46,8 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
             break
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in health.silent(found)]
     context.read_until(found.scope, context.deadline(), lambda now: not _running(now, results), 1.0)
-    return context.print_output(member_operations.render(results))
+    worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
+    return context.print_output(member_operations.render(worded))
 
 
 @options.command("start")
@@ -71,7 +72,13 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
         context.read_until(found.scope, context.deadline(_STREAM_WITHIN), lambda now: health.complete(now, names), 1.0)
     context.warn(*health.problems(context.read_cluster(found.scope)))
     asked = {result.member for result in results}
-    rest = [MemberResult(member.name, RequestOutcome.ALREADY) for member in found.members if member.name not in asked]
+    rest = [
+        MemberResult(
+            member.name, RequestOutcome.ALREADY, sentence=f"The server on {member.name} did not have to be started."
+        )
+        for member in found.members
+        if member.name not in asked
+    ]
     return context.print_output(member_operations.render([*results, *rest]))
 
 
@@ -86,7 +93,7 @@ def _check(context: CommandContext, cluster: Cluster) -> None:
         hint = "Members that run Patroni or an earlier pgctl cannot: use `pgctl pause`, and then pg_ctl on each host."
         raise RequestRefused(
             "nothing was stopped",
-            detail="; ".join(map(member_operations.describe, refused)),
+            detail=" ".join(map(member_operations.describe, refused)),
             hint=hint if any(each.status in (404, 501) for each in refused) else "",
         )
 
@@ -118,7 +125,8 @@ def _running(cluster: Cluster, results: Sequence[MemberResult]) -> bool:
 
 
 def _started(result: MemberResult) -> MemberResult:
-    return result._replace(text="started") if result.outcome is RequestOutcome.DONE else result
+    started = result._replace(text="started", sentence=f"The server on {result.member} was started.")
+    return started if result.outcome is RequestOutcome.DONE else result
 
 
 def _await_leader(context: CommandContext, cluster: Cluster, results: Sequence[MemberResult]) -> None:
@@ -130,6 +138,6 @@ def _await_leader(context: CommandContext, cluster: Cluster, results: Sequence[M
         failed = [member_operations.describe(each) for each in results if each.outcome not in SUCCESSFUL]
         raise PgctlError(
             "the primary has not started, so the cluster stays in maintenance mode",
-            detail="; ".join((*failed, *(f"{name} is unreachable" for name in health.silent(now)))),
+            detail=" ".join((*failed, *(f"{name} is unreachable." for name in health.silent(now)))),
             hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
         )

@@ -131,5 +131,4 @@ def render(scope: str, action: str, request: FailoverRequest, result: Switchover
         "scheduled_at": times.to_text(request.scheduled_at) if request.scheduled_at else None,
         "detail": result.detail,
     }
-    line = f"{action} of {scope}: {result.result}" + (f", {result.detail}" if result.detail else "")
-    return formats.single_result(line, value, result.code)
+    return formats.single_result(switchover_operations.describe(scope, action, result), value, result.code)

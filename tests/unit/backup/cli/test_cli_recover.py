@@ -86,10 +86,10 @@ def test_what_is_said_before_anybody_is_asked():
     found = RecoveryPlan("pgBackRest", backup, 3 * 1024**2, 2 * 1024**2, 600.0)
     told = plan.forecast(THREE, THREE.members[2], TO, found, only=False)
     steps = " ".join(told.steps)
-    assert "monday" in steps and "5 MB, in pgBackRest" in steps and "Only then a stops, and c is promoted" in steps
+    assert "monday" in steps and "5 MB, in pgBackRest" in steps and "After that, a stops and c is promoted" in steps
     assert "about 2 MB of WAL" in told.loss
     beside = plan.forecast(THREE, THREE.members[2], TO, found, only=True)
-    assert (beside.loss, beside.writes.text) == ("nothing", "not at all")
+    assert (beside.loss, beside.writes.text) == ("No data will be lost.", "Writes will not pause.")
 
 
 class Said:

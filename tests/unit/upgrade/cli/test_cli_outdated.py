@@ -69,7 +69,7 @@ def test_an_agent_restarts_after_its_server_has_shown_that_the_binaries_start(pr
     assert "The agent of b, c restarts" in prod.run("upgrade", "--check").stdout and not done
     result = prod.run("upgrade", "--force")
     assert result.exit_code == 0 and done == ["b", "c"] and restarts(prod) == ["c"], result.output
-    assert "c: done (restarted, and streams again; its agent runs the installed release)" in result.stdout
+    assert "runs the installed release" in result.stdout
     assert "Nothing to do" in prod.run("upgrade").stdout
 
 

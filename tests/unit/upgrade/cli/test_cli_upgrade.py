@@ -284,7 +284,7 @@ def test_only_servers_that_run_an_old_program_restart(prod: FakeCluster) -> None
     assert "b: PostgreSQL 15.15 of /pg/15/bin installed, and not running yet" in tried.stdout
     assert prod.run("upgrade").exit_code == 2 and restarts(prod) == [], "nobody was there to be asked"
     done = prod.run("upgrade", "--force")
-    assert done.exit_code == 0 and "b: done (restarted, and streams again)" in done.stdout, done.output
+    assert done.exit_code == 0 and "restarted, and streams again" in done.stdout, done.output
     assert restarts(prod) == ["b"]
 
 
@@ -366,7 +366,7 @@ def test_etcd_restarts_after_the_servers_and_its_leader_last(prod: FakeCluster) 
     assert tried.stdout.index("b is restarted") < tried.stdout.index("etcd on b restarts") < tried.stdout.index("etcd on a")
     upgraded = prod.run("upgrade", "--force")
     assert upgraded.exit_code == 0 and restarts(prod) == ["b"] and done == ["b", "c", "a"], upgraded.output
-    assert "a: done (etcd 3.5.16 runs)" in upgraded.stdout
+    assert "etcd on a was restarted, and runs version 3.5.16 now." in upgraded.stdout
 
 
 def test_an_etcd_that_does_not_come_back_ends_the_upgrade(prod: FakeCluster) -> None:
@@ -376,7 +376,7 @@ def test_an_etcd_that_does_not_come_back_ends_the_upgrade(prod: FakeCluster) -> 
     assert refused.exit_code == 1 and "etcd on b is unreachable" in refused.stderr and not done
     done = etcd_installed(prod, "a", cured=False)
     failed = prod.run("upgrade", "--force")
-    assert failed.exit_code == 1 and done == ["b"] and "runs the former version still" in failed.output
+    assert failed.exit_code == 1 and done == ["b"] and "still runs the former version" in failed.output
 
 
 def test_wrong_usage_is_told_before_anything_is_read(prod: FakeCluster) -> None:
