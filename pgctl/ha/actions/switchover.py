@@ -16,6 +16,7 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView
 from pgctl.model import lsn
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
 
 ASK_AGAIN_AFTER = 0.03
@@ -48,6 +49,15 @@ def switch_to_preferred(view: ReadView) -> Plan:
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
     written = RequestSwitchover(request, view.cluster.revision("failover"))
     return reconcile.add(reconcile.leading(view), written, wake_in=0.0, reason=f"to {member.name}")
+
+
+def name_candidate(view: ReadView) -> Plan:
+    """Replaces a due switchover to a site by one to a standby there, which the next cycle carries out."""
+    request = takeover.request_with_candidate(view)
+    assert request is not None
+    written = RequestSwitchover(request, view.cluster.revision("failover"))
+    plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
+    return reconcile.add(plan, written, wake_in=0.0, reason=f"to {request.candidate}")
 
 
 def hand_over(view: ReadView) -> Plan:

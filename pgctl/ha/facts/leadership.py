@@ -40,7 +40,7 @@ def _show_request(view: ReadView) -> str:
     left = failover_requests.wait_for(view)
     if left > 0:
         return f"the switchover that is requested is due in {show_seconds(left)}"
-    what = f"the request is from {request.leader or 'the leader'} to {request.candidate or 'any eligible member'}"
+    what = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
     over = vacancy.duration(view) > failover_requests.GRACE
     return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
 
@@ -75,6 +75,15 @@ def _shown(blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
 @fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
 def request_impossible(view: ReadView) -> bool:
     return not failover_requests.fulfilled(view) and takeover.refusal(view) is not None
+
+
+@fact(
+    "a switchover to a site is due, and that site has a standby",
+    "no switchover to a site needs a candidate",
+    _show_request,
+)
+def site_needs_candidate(view: ReadView) -> bool:
+    return takeover.request_with_candidate(view) is not None
 
 
 def _show_preferred(view: ReadView) -> str:

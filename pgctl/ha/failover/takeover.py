@@ -23,7 +23,7 @@ from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import election, failover_outcome, sync_candidate
+from pgctl.model import election, failover_outcome, sites, sync_candidate
 from pgctl.model.election import Assume, Election
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
@@ -65,6 +65,16 @@ def chosen(view: ReadView) -> str:
     """The member that the open request names, else the best of those that could take over; empty if there is none."""
     request = view.cluster.failover_request
     return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
+
+
+def request_with_candidate(view: ReadView) -> FailoverRequest | None:
+    """Returns the due switchover to a site with the best standby there as its candidate, or None if there is none."""
+    request = view.cluster.failover_request
+    if request is None or request.site is None or request.leader != view.me or not failover_requests.due(view):
+        return None
+    statuses = {peer.name: peer for peer in view.peers or ()} | {view.me: own_data.status(view)}
+    named = sites.with_candidate(view.cluster, request, statuses)
+    return named if named.candidate else None
 
 
 def catching_up(view: ReadView, request: FailoverRequest) -> bool:
@@ -111,6 +121,8 @@ def refusal(view: ReadView) -> str | None:
         return f"the candidate {request.candidate} is not a member, or does not report"
     if view.settings.pause and not request.candidate:
         return "in pause it must name a candidate"
+    if request.site is not None:  # a rule before this one has named a candidate if there was any
+        return f"the site {request.site} has no standby"
     if view.peers is None or eligible(view, request) or catching_up(view, request):
         return None
     if _being_made_synchronous(view, request):

@@ -40,6 +40,11 @@ def hand_over(id: str) -> Rule:
     )
 
 
+def name_candidate(id: str) -> Rule:
+    sentence = "a switchover to a site is due: name the best standby there as its candidate"
+    return rule(id, sentence, [leadership.site_needs_candidate], switchover.name_candidate)
+
+
 def close_request(id: str) -> Rule:
     sentence = "the requested switchover or failover is not possible: close the request, and say why"
     return rule(id, sentence, [leadership.request_impossible], lead.close_failover_request)

@@ -42,6 +42,7 @@ LEAD = (
         [~server.primary],
         lead.wait_for_server,
     ),
+    common.name_candidate("lead.53"),
     # Before the handover, so that the primary stops only for a request that can be fulfilled.
     common.close_request("lead.60"),
     rule(

@@ -5,6 +5,7 @@ The cluster's other members follow this one. If the remote primary sends nothing
 
 from pgctl.ha.actions import data, lead, standby_cluster
 from pgctl.ha.facts import cluster, jobs, leadership, server
+from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 STANDBY_LEAD = (
@@ -35,6 +36,7 @@ STANDBY_LEAD = (
     ),
     # Every row below needs a running standby.
     rule("standby_lead.50", "the server is not ready: wait", [~server.standby], standby_cluster.wait_for_server),
+    common.name_candidate("standby_lead.55"),
     rule(
         "standby_lead.60",
         "the requested switchover or failover is not possible: close the request, and say why",
