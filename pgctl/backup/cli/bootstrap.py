@@ -48,8 +48,8 @@ def bootstrap(
 ) -> None:
     """Restore a backup as an agent's bootstrap method.
 
-    For a new cluster in Kubernetes, or with configuration files of your own. The method needs `keep_existing_recovery_conf:
-    true`. Nothing is written to the repository. On hosts, use `pgctl setup --from-backup`.
+    Use it for a new cluster in Kubernetes, or for one with configuration files of your own. The method needs
+    `keep_existing_recovery_conf: true`. Nothing is written to the repository. On hosts, use `pgctl setup --from-backup`.
     """
     data_dir = Path(datadir).absolute()
     with explained(f"cannot restore into {data_dir}", kind=PgctlError):

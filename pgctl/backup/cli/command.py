@@ -31,7 +31,9 @@ _LINKS_WITHIN = 70.0
     help='The recovery target, such as 14:05, "yesterday 14:05", "30 minutes ago", or "2026-12-18 14:05".',
 )
 @click.option("-m", "--member", "name", metavar="NAME", shell_complete=choices.members, help="Restore on this member.")
-@click.option("--only", is_flag=True, help="Leave the cluster as it is, and restore beside it, to fetch rows back.")
+@click.option(
+    "--only", is_flag=True, help="Restore only one member, from which you can read lost rows. The cluster keeps its data."
+)
 @options.force
 @options.dry_run
 def recover(

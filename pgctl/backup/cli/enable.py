@@ -37,7 +37,9 @@ _APPLIED_WITHIN = 60.0
 @runs.second_option("Keep backups and WAL here too, besides the first repository.")
 @click.option("--retention", metavar="DURATION", help="How far back a restore stays possible.  [default: as it is, or 14d]")
 @questions.repository_options
-@click.option("--replace-archive-command", "replaces", is_flag=True, help="Stop archiving to where the cluster does now.")
+@click.option(
+    "--replace-archive-command", "replaces", is_flag=True, help="Replace the archive_command that the cluster has now."
+)
 @click.option("--restart/--no-restart", default=None, help="Restart the servers if archive_mode is off.  [default: ask]")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the first backup.")
 @options.yes

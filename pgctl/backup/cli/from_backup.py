@@ -47,7 +47,7 @@ def options(command: F) -> F:
     """Adds the options that `take` reads."""
     command = questions.repository_options(command)
     for option in (
-        click.option("--copy", is_flag=True, help="The old cluster still runs: touch nothing that it uses."),
+        click.option("--copy", is_flag=True, help="Make a copy that does not disturb the old cluster, which still runs."),
         as_of_option,
         click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
         click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),

@@ -68,10 +68,10 @@ _OPTIONS = (
         "--virtual-address",
         metavar="ADDRESS",
         callback=_address,
-        help="As --proxy, and keep this free address on a host whose proxies work.",
+        help="Like --proxy, and also keep this free address on a host whose proxies work.",
     ),
-    click.option("--no-virtual-address", is_flag=True, help="Give that address up, and keep the proxies."),
-    click.option("--pooler/--no-pooler", default=None, help="As --proxy, and run PgBouncer on 6432."),
+    click.option("--no-virtual-address", is_flag=True, help="Remove the virtual address, and keep the proxies."),
+    click.option("--pooler/--no-pooler", default=None, help="Like --proxy, and also run PgBouncer on port 6432."),
 )
 
 

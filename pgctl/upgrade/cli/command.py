@@ -33,12 +33,14 @@ _FEW_STATEMENTS = 3
 @options.command("upgrade")
 @options.cluster
 @click.option("--to", type=click.IntRange(13, 99), metavar="MAJOR", help="A later major version, such as 17.")
-@click.option("--in-place", is_flag=True, help="With --to: by pg_upgrade, while writes wait for some seconds.")
+@click.option(
+    "--in-place", is_flag=True, help="With --to: convert the data with pg_upgrade, while writes wait for some seconds."
+)
 @click.option(
     "--way-back/--no-way-back",
     "keep_rollback",
     default=None,
-    help="With --to: whether the former leader keeps the old version, and follows.  [default: with three members or more]",
+    help="With --to: whether the former leader keeps the old version for a rollback.  [default: with three members or more]",
 )
 @click.option("--back", is_flag=True, help="Roll back to the former major version, with everything written since.")
 @click.option("--cancel", is_flag=True, help="End an upgrade or a rollback before its switchover.")

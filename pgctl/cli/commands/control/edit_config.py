@@ -115,14 +115,16 @@ def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) 
 @click.option("--apply", metavar="FILE", help="Merge a YAML file; null deletes a value.  [-: stdin]")
 @click.option("--replace", metavar="FILE", help="Replace all settings by a YAML file.  [-: stdin]")
 @click.option(
-    "--force", is_flag=True, help="Do not ask, and store what is unknown, out of range or refused by a server, too."
+    "--force",
+    is_flag=True,
+    help="Do not ask, and store values even if they are unknown, out of range, or rejected by a server.",
 )
 @options.yes
 def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force: bool, **edits: Any) -> ExitCode:
     """Change the cluster-wide settings.
 
-    Without --set, --pg, --apply or --replace they are opened in $EDITOR. For example:
-    `pgctl edit-config --set loop_wait=5 --pg work_mem=8MB`.
+    Without --set, --pg, --apply or --replace the command opens the settings in $EDITOR. For example: `pgctl edit-config
+    --set loop_wait=5 --pg work_mem=8MB`.
     """
     edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
     found = context.read_cluster(cluster)

@@ -29,8 +29,8 @@ _AFTER_LEASE = 10.0
 def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> ExitCode:
     """Forget a permanently lost member, and drop its replication slot.
 
-    Otherwise the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
-    server first: the command refuses a member that still runs.
+    Without this command, the other servers keep the WAL that the member lacks for the time in `member_slots_ttl`. Stop its
+    agent and its server first: the command refuses a member that still runs.
     """
     etcd, votes = context.own_etcd, own_hosts.votes()
     witnesses = votes.names(context, etcd) & set(words[-1:]) if etcd else set()

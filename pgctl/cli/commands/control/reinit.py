@@ -50,8 +50,8 @@ def reinit(
 ) -> ExitCode:
     """Replace a member's data by a new clone.
 
-    For a standby that cannot follow the leader any more. The present data are removed only when the clone works, if the
-    disk has room for both. --force does not ask, and also cancels what the member's agent is doing now.
+    Use it for a standby that can no longer follow the leader. If the disk has space for both, the present data are kept
+    until the clone works. --force does not ask, and also cancels what the member's agent is doing now.
     """
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)

@@ -22,8 +22,8 @@ _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --c
 def remove(context: CommandContext, cluster: str | None, confirm: str | None, confirm_leader: str | None) -> ExitCode:
     """Delete a cluster's keys from the DCS.
 
-    Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again.
-    With --yes the cluster must be named, and a leader with --confirm-leader.
+    Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again. With
+    --yes you must name the cluster. If it has a leader, you must also name that with --confirm-leader.
     """
     if prompt.assumes_yes() and confirm is None:
         if cluster is None:

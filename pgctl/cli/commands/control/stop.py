@@ -55,8 +55,8 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
 def start(context: CommandContext, cluster: str | None) -> ExitCode:
     """Start all servers after `stop`, with the same primary.
 
-    Then it turns automatic failover on again. Without the primary's host it does not: `pgctl resume` then lets a standby
-    take over.
+    Then the command turns automatic failover on again. If the primary's host is missing, automatic failover stays off. Run
+    `pgctl resume` in that case, to let a standby take over.
     """
     found = context.read_cluster(cluster)
     context.if_interrupted = "Run the same command again."

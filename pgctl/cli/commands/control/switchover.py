@@ -33,8 +33,8 @@ from pgctl.primitives.errors import ExitCode, PgctlError
     help="The new leader.  [default: the most advanced standby]",
     shell_complete=choices.members,
 )
-@click.option("--allow-slot-loss", is_flag=True, help="Also to a member on which logical slots are not ready.")
-@click.option("--allow-hazard", is_flag=True, help="Also to a member with a hazard, such as a missing locale or library.")
+@click.option("--allow-slot-loss", is_flag=True, help="Accept a candidate on which logical slots are not ready.")
+@click.option("--allow-hazard", is_flag=True, help="Accept a candidate with a hazard, such as a missing locale or library.")
 @options.scheduled
 @options.dry_run
 @options.no_wait
@@ -76,7 +76,7 @@ def failover(
 ) -> ExitCode:
     """Promote a member even if data may be lost.
 
-    For a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
+    Use it in a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
     has not received are lost. If a leader still runs, its server is stopped first.
     """
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)

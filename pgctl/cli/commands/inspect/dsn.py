@@ -59,7 +59,9 @@ class _Client(NamedTuple):
 @click.option("--sslrootcert", metavar="PATH", help="With --for: where the client has ca.crt, to verify the server.")
 @click.option("--no-pooler", is_flag=True, help="With --for: bypass the pooler, as migrations and LISTEN need.")
 @click.option(
-    "--short-timeouts", is_flag=True, help="With --for: keep up with fast failover. A stall of 1 to 2 s then ends a session."
+    "--short-timeouts",
+    is_flag=True,
+    help="With --for: use timeouts that fit fast failover. A stall of 1 to 2 s then ends a session.",
 )
 def dsn(
     context: CommandContext,
@@ -76,9 +78,10 @@ def dsn(
     The server is the leader's, unless --role or --member is given. `-r any` names all servers, the leader's first, and libpq
     tries them in this order. The command does not check whether a server accepts connections.
 
-    With --for the string is one for applications: it names the virtual address, else all proxies, else all servers, and has
-    the timeouts that notice a lost host. For Django and Rails it is the lines of settings.py and database.yml. A driver that
-    cannot work through the pooler is led past it. In Kubernetes a role's Service is named, if it has one.
+    With --for the command prints a string for applications, with the timeouts by which they notice a lost host. The string
+    names the virtual address. Without one it lists all proxies, and without proxies all servers. For Django and Rails it
+    prints the lines for settings.py and database.yml. If a driver cannot work through the pooler, its string bypasses the
+    pooler. In Kubernetes a role's Service is named, if it has one.
     """
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     if driver:

@@ -29,8 +29,8 @@ _SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
 def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> ExitCode:
     """Show why each member does what it does.
 
-    An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. A
-    member that is named is shown in full: its rule, since when, and what it waits for.
+    An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. If you
+    name a member, the command shows its rule, since when that applies, and what the member waits for.
     """
     members, reading = find_members(context, words)
     store_error = reading.store_error

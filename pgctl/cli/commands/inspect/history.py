@@ -29,8 +29,8 @@ _LOST = "Lost WAL"
     "-e", "--events", is_flag=True, help="Show all events: who became the leader, why, who asked for it, how long it took."
 )
 @click.option("-s", "--summary", is_flag=True, help="Show cause, downtime and loss also in a pipe, and in any format.")
-@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="Only the newest.")
-@click.option("--since", metavar="TIME", help="Only since then, such as 2h, 18:00 or 2030-01-31.")
+@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="Show only this many, the newest ones.")
+@click.option("--since", metavar="TIME", help="Show only what happened since TIME, such as 2h, 18:00 or 2030-01-31.")
 def history(
     context: CommandContext, cluster: str | None, events: bool, summary: bool, limit: int | None, since: str | None
 ) -> ExitCode:

@@ -20,7 +20,7 @@ from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 @options.command("list")
 @options.clusters
 @click.option(
-    "-a", "--all", "everything", is_flag=True, help="Every cluster in the DCS, a line each, those in trouble first."
+    "-a", "--all", "everything", is_flag=True, help="Show one line for each cluster in the DCS, with problems first."
 )
 @options.extended
 @options.timestamp

@@ -13,13 +13,20 @@ from pgctl.verdict import reboot
 
 @options.command("may-reboot")
 @options.cluster_and_member
-@click.option("-m", "--member", metavar="NAME", help="Whose host.  [default: this one]", shell_complete=choices.members)
+@click.option(
+    "-m",
+    "--member",
+    metavar="NAME",
+    help="Answer for this member's host.  [default: this one]",
+    shell_complete=choices.members,
+)
 def may_reboot(context: CommandContext, cluster: str | None, member_argument: str | None, member: str | None) -> ExitCode:
     """Say whether a host may go down now without an outage.
 
-    For `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host: as a leader that no
-    standby could replace, as a synchronous or the last standby, for the quorum of etcd, or for the clients' address. Exits
-    with status 4 if the DCS does not answer. Changes and reserves nothing: take one host at a time.
+    Use it as in `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host. That is so if no
+    standby could replace its primary, if it has a synchronous or the last standby that the cluster depends on, if etcd
+    needs it for a quorum, or if the clients' address needs it. Exits with status 4 if the DCS does not answer. The answer
+    is not a reservation, so reboot one host at a time.
     """
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     scope = context.scope(cluster)

@@ -29,8 +29,8 @@ def psql(
     """Open a session on a member, by default the leader.
 
     If several members have the role, the first that answers is used, and the leader is tried first. psql replaces this
-    program and reads stdin: `pgctl psql < changes.sql`. If no user is named and psql's own login does not get in, that
-    of this host's agent is used.
+    program and reads stdin: `pgctl psql < changes.sql`. If you name no user, and the server refuses psql's default login,
+    the command logs in as this host's agent does.
     """
     files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)

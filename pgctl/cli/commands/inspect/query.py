@@ -25,7 +25,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
 @click.option("-c", "--command", metavar="SQL", help="The SQL to run.")
 @click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run.  [-: stdin]")
 @options.output_format("tsv", name="")
-@click.option("--delimiter", default="\t", help="Between the columns of tsv.  [default: tab]")
+@click.option("--delimiter", default="\t", help="The separator of columns in tsv.  [default: tab]")
 @click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
 @click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
 @click.option("-d", "--dbname", metavar="NAME", help="The database.  [default: as psql]")
@@ -36,7 +36,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
     default=60.0,
     show_default=True,
     metavar="SECONDS",
-    help="Give up after so long; 0: never.",
+    help="Give up after this time. 0 means no limit.",
 )
 @options.watch
 def query(
@@ -57,8 +57,9 @@ def query(
     """Run SQL on a member.
 
     The SQL runs on the leader, unless --role or --member is given. If several members have the role, the first that answers
-    is used. --username, PG* variables, the password file and the service file work as with psql. If they name no user and
-    do not get in, the login of this host's agent is used. Only the last statement's result is shown.
+    is used. --username, PG* variables, the password file and the service file work as with psql. If they name no user, and
+    the server refuses the default login, the command logs in as this host's agent does. Only the last statement's result is
+    shown.
     """
     if (command is None) == (file is None):
         raise UsageError("give either --command or --file")

@@ -24,7 +24,7 @@ _LARGEST = 1024**2
 @click.option(
     "--effective",
     is_flag=True,
-    help="The settings in effect: with defaults, values in range, and what members' own files override.",
+    help="Show the settings that are in effect, including defaults, corrected values, and overrides in members' own files.",
 )
 @click.option(
     "-f",

@@ -15,14 +15,15 @@ from pgctl.verdict.judge import Level
 
 @options.command("status")
 @options.cluster
-@click.option("--nagios", is_flag=True, help="One line, and the exit codes of a plugin for Nagios or Icinga.")
+@click.option("--nagios", is_flag=True, help="Print one line, and exit like a plugin for Nagios or Icinga.")
 @options.watch
 def status(context: CommandContext, cluster: str | None, nagios: bool, interval: float | None) -> int:
     """Show whether the cluster is healthy, and what to do if not.
 
-    The first line says whether it accepts writes. Then follow whether a failover would work and what it could lose, the
-    backups, the members, and what needs a person. Exits with status 0 if the cluster is healthy, 1 if it is degraded or
-    down, and 4 if the DCS does not answer. With --nagios: 0 healthy, 1 degraded, 2 down, 3 unknown.
+    The first line says whether it accepts writes. The next lines say whether a failover would work and what it could lose.
+    Then come the backups, the members, and the problems that need your attention. Exits with status 0 if the cluster is
+    healthy, 1 if it is degraded or down, and 4 if the DCS does not answer. With --nagios: 0 healthy, 1 degraded, 2 down, 3
+    unknown.
     """
     if nagios and interval is not None:
         raise UsageError("--nagios and --watch exclude each other")

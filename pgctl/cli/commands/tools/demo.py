@@ -57,8 +57,9 @@ class Demo:
 def demo(action: str, nodes: int | None, dcs: str | None, directory: str | None, detach: bool, fresh: bool) -> ExitCode:
     """Start a cluster of three on this host, to try pgctl.
 
-    `start` (the default) shows the cluster until Ctrl-C, which stops it; its data stays for the next start. `stop` stops
-    a demo that runs in the background, `status` shows whether it runs: without --dir the one that `pgctl list` shows.
+    `start` (the default) shows the cluster until Ctrl-C, which stops it; its data stays for the next start. `stop` stops a
+    demo that runs in the background, `status` shows whether it runs. Without --dir, both refer to the demo that `pgctl
+    list` shows.
     """
     environment = load.take_environment()  # the agents must not inherit this program's variables
     home = environment.get("HOME", "")

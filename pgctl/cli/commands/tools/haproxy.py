@@ -88,7 +88,7 @@ _CERTIFICATE = """\
     default=5000,
     show_default=True,
     metavar="NUMBER",
-    help="Where HAProxy listens for clients that write. Those that only read have the next port.",
+    help="The port for clients that write. Clients that only read use the next port.",
 )
 def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
     """Print a configuration for HAProxy, by which clients follow the primary.

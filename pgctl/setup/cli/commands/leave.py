@@ -36,9 +36,9 @@ _ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave -
 def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> None:
     """Take this host out of its cluster.
 
-    A primary switches over first. The host's data are set aside, and `join` works again, also with another name or address.
-    On the last host the server becomes a plain one of Debian, with all data. If a run is interrupted, the next one continues
-    it.
+    A primary switches over first. The host's data are set aside. The host can then `join` again, also with another name or
+    address. On the last host, the server becomes an ordinary Debian server, and keeps all its data. If a run is
+    interrupted, the next one continues it.
     """
     hosts.act_as_owner()
     here, layout = hosts.read_host(context), hosts.LAYOUT

@@ -34,8 +34,8 @@ _GIVES_UP = """\
 def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     """Rebuild etcd from this host after a permanent loss of quorum.
 
-    The DCS keeps what this host has of it: the cluster's settings, members and history. Choose the host whose server has
-    the newest data. The other hosts join again.
+    The new etcd keeps the data that this host's etcd has: the cluster's settings, members and history. Choose the host
+    whose server has the newest data. Afterwards the other hosts must join again.
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT

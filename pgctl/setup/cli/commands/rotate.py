@@ -25,7 +25,9 @@ _FILE = click.Path(dir_okay=False)
 @click.argument("what", type=click.Choice([each.value for each in Secret]))
 @click.option("--cert", type=_FILE, metavar="FILE", help="Your own CA's certificate, followed by those above it.")
 @click.option("--key", type=_FILE, metavar="FILE", help="Its key, which every member gets.")
-@click.option("--witness", nargs=2, metavar="HOST TOKEN", help="On a witness, as `rotate ca` prints it.")
+@click.option(
+    "--witness", nargs=2, metavar="HOST TOKEN", help="Get the new certificate on a witness. `rotate ca` prints the values."
+)
 @hosts.yes
 def rotate(
     context: CommandContext, what: str, cert: str | None, key: str | None, witness: tuple[str, str] | None, yes: bool

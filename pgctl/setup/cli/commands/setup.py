@@ -34,7 +34,7 @@ _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
 @click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
 @click.option("--version", type=int, metavar="MAJOR", help="Version of PostgreSQL.  [default: the newest installed]")
 @click.option(
-    "--async", "asynchronous", is_flag=True, help="Let commits wait for no standby. A failover may then lose the last ones."
+    "--async", "asynchronous", is_flag=True, help="Replicate asynchronously. A failover may then lose the last commits."
 )
 @click.option("--adopt", is_flag=True, help="Make the existing server on this port, with its databases, the first member.")
 @click.option(
@@ -46,13 +46,14 @@ _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
     "networks",
     multiple=True,
     metavar="ADDRESS/BITS",
-    help="Admit the role of --database, else every application, from this network too, besides those of the hosts.",
+    help="Admit the role of --database from this network, in addition to the hosts' networks. Without --database, "
+    "admit every application.",
 )
 @proxies.options
 @click.option(
     "--fast-failover/--no-fast-failover",
     default=None,
-    help="Replace a lost primary within two seconds. A network blackout of that length then is a failover too.",
+    help="Replace a lost primary within two seconds. A network outage of that length then causes a failover too.",
 )
 @_origin_options
 @hosts.etcd
@@ -70,8 +71,8 @@ def setup(
 ) -> None:
     """Make this host the first one of a cluster.
 
-    It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the next
-    hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
+    The host gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the
+    next hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
     --network, or to change the proxies or --fast-failover of all hosts.
     """
     front = proxies.take(wanted)
