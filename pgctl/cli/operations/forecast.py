@@ -33,10 +33,14 @@ def costs(forecast: Forecast) -> tuple[str, str]:
     return forecast.writes.text, forecast.loss
 
 
-def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:
-    """Shows the cluster and the steps, and asks. Raises Declined, and UsageError when there is no answer to read."""
+def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str, warnings: Sequence[str] = ()) -> None:
+    """Shows the cluster, the steps and the warnings, and asks.
+
+    Raises Declined, and UsageError when there is no answer to read.
+    """
     context.print_tables(cluster_view.render((cluster,), for_people=watch.for_people(context)))
     context.print_message(*steps)
+    context.warn(*warnings)
     prompt.confirm(question)
 
 

@@ -4,6 +4,11 @@ import json
 
 import pytest
 
+from pgctl.cli import own_hosts
+from pgctl.cli.context import CommandContext
+from pgctl.model.values.etcd_status import EtcdStatus
+from tests.unit.cli.fake_cluster import BUDGET
+from tests.unit.cli.recorded import silent
 from tests.unit.cli.test_cli_members import DONE, record_order
 
 HUGE = {"huge_pages": {"old_value": "try", "new_value": "on"}}
@@ -114,3 +119,76 @@ def test_a_dry_run_refuses_what_the_real_one_does(prod, how, words, why):
     result = prod.run("restart", *words, how)
     assert result.exit_code == 1 and why in result.stderr
     assert not any(prod.agent(name).changes() for name in "abc")
+
+
+@pytest.fixture
+def all_pending(prod):
+    for name in "abc":
+        pend(prod, name, HUGE)
+    return prod
+
+
+def test_the_question_follows_the_write_downtime_and_the_way_to_shorten_it(all_pending):
+    expected = json.loads(all_pending.run("restart", "--pending", "--dry-run", "-f", "json").stdout)["writes_wait"]
+    asked = all_pending.run("restart", "--pending", input="n\n")
+    assert asked.output.index(expected) < asked.output.index("With --switchover") < asked.output.index("[y/N]")
+    assert "warning" not in asked.stderr
+    for words in (("--switchover",), ("b",)):
+        assert "With --switchover" not in all_pending.run("restart", "--pending", *words, input="n\n").output
+    pend(all_pending, "a", lowered())  # which --switchover would refuse
+    assert "With --switchover" not in all_pending.run("restart", "--pending", input="n\n").output
+
+
+@pytest.mark.parametrize("how", [("--force",), ("-y",), ("--dry-run",), ()])
+def test_a_member_that_is_down_is_warned_of_also_in_the_mail_from_cron(all_pending, how):
+    record_order(all_pending)
+    silent(all_pending, "c")
+    result = all_pending.run("restart", "--pending", *how, input="y\n")
+    assert result.exit_code == 0
+    assert result.stderr.startswith(
+        "warning: c is unreachable. b is the only standby left, so no failover is possible while it restarts. "
+        "The primary on a is restarted all the same.\n"
+    )
+
+
+def test_cron_is_silent_about_a_member_that_is_down_while_nothing_is_restarted(prod):
+    silent(prod, "c")
+    assert prod.run(*CRON).output == ""
+
+
+def test_cron_gives_a_standby_time_to_stream_again(all_pending, while_waiting):
+    record_order(all_pending)
+    all_pending.member("b", replication_state=None)
+    assert "b does not stream. c is the only" in all_pending.run("restart", "--pending", "--dry-run", "-v").stderr
+    while_waiting(lambda: all_pending.member("b"))
+    assert all_pending.run(*CRON).output == ""
+
+
+def test_the_question_names_a_member_whose_key_has_not_expired_yet(all_pending):
+    all_pending.member("b", state="stopped")
+    all_pending.member("c", reachable=False)
+    asked = all_pending.run("restart", "--pending", input="n\n")
+    assert "b is stopped and c is unreachable. No standby can take over" in asked.stderr
+    assert "With --switchover" not in asked.output
+
+
+def test_a_host_that_only_etcd_still_knows_is_down_too(all_pending, monkeypatch):
+    record_order(all_pending)
+    all_pending.store.delete("members/c", budget=BUDGET)
+    hosts = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", "", "connection refused"))
+    monkeypatch.setattr(CommandContext, "own_etcd", {"hosts": "a"})
+    monkeypatch.setattr(own_hosts.votes(), "read", lambda *_: hosts)
+    assert all_pending.run(*CRON).stderr.startswith("warning: c is unreachable. b is the only standby left")
+
+
+def test_in_strict_mode_commits_wait_for_the_only_standby(all_pending):
+    all_pending.put("config", {"synchronous_mode": True, "synchronous_mode_strict": True})
+    assert "Commits will wait" not in all_pending.run("restart", "b", input="n\n").stdout
+    silent(all_pending, "c")
+    assert "Commits will wait while b restarts" in all_pending.run("restart", "b", input="n\n").stdout
+
+
+def test_a_timeout_reaches_the_agent_in_a_form_that_it_reads(prod):
+    record_order(prod)
+    assert prod.run("restart", "b", "--timeout", "5m", "--force").exit_code == 0
+    assert prod.agent("b").changes() == [("POST", "/restart", {"timeout": 300})]

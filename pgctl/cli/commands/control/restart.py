@@ -1,7 +1,8 @@
 """`pgctl restart`: restart servers one after another, the standbys' first and the leader's last."""
 
+import math
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -11,7 +12,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart
+from pgctl.cli.operations import forecast, leader_restart, restart_risks
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import prompt, times
@@ -22,7 +23,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast, of_restart
 from pgctl.model.member import Member, State
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
-from pgctl.primitives.units import Instant, Seconds, parse_seconds
+from pgctl.primitives.units import Instant, Seconds, parse_duration, parse_seconds
 from pgctl.rest import schema
 
 _ASK_AGAIN = Seconds(0.3)
@@ -30,7 +31,6 @@ _ASK_AGAIN = Seconds(0.3)
 _POLL_INTERVAL = 5.0
 _REPLAY_WITHIN = 30.0
 """Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
-_IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +73,8 @@ def restart(
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
     not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
-    went wrong. A server that does not start with changed settings comes back with its former ones; nothing else is restarted
-    for them until the change is taken back, or with --insist.
+    went wrong or a member is down. A server that does not start with changed settings comes back with its former ones;
+    nothing else is restarted for them until the change is taken back, or with --insist.
     """
     at = times.parse(scheduled, context.local_time())
     wanted = RestartOptions(scheduled_at=at, **options)
@@ -90,10 +90,14 @@ def restart(
         )
         context.print_output(member_operations.render((), already_printed=True))
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
+    down = {} if at else restart_risks.down_members(context, cluster, patient=for_cron and not sys.stdout.isatty())
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, _forecast(context, cluster, members, wanted)))
-    if not wanted.force:
-        forecast.confirm(context, cluster, question(members, wanted, cluster.leader_name))
+        context.warn(*restart_risks.warnings(cluster, members, down))
+        return context.print_output(forecast.render(cluster.scope, _forecast(context, cluster, members, wanted, down)))
+    if wanted.force or context.quiet:
+        context.warn(*restart_risks.warnings(cluster, members, down))
+    else:
+        _confirm(context, cluster, members, wanted, down)
     results = _restart(context, cluster, members, wanted)
     return context.print_output(member_operations.render(results, already_printed=True))
 
@@ -111,11 +115,11 @@ def _check_options(options: RestartOptions, now: datetime) -> None:
 
 def _check_timeout(text: str | None) -> None:
     try:
-        valid = text is None or parse_seconds(text) > 0
+        valid = text is None or parse_duration(text) > 0
     except ValueError:
         valid = False
     if not valid:
-        raise UsageError("--timeout must be a positive number of seconds", hint="Such as 60, 60s or 5min.")
+        raise UsageError("--timeout must be a positive number of seconds", hint="Such as 60, 60s or 5m.")
 
 
 def select_members(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> tuple[Member, ...]:
@@ -150,6 +154,23 @@ def _check_no_failure(cluster: Cluster, members: Sequence[Member], options: Rest
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
+def _confirm(
+    context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions, down: Mapping[str, str]
+) -> None:
+    """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
+    # A host that has just failed keeps its key in the DCS for a ttl, so the agents are asked too.
+    silent = {} if options.scheduled_at else forecast.unready(context, cluster.members, busy=False)
+    down = {**{name: f"{name} is unreachable" for name in silent}, **down}
+    lines = [_expected(cluster, members, options, silent, down).writes.text]
+    leader = cluster.leader_member
+    standbys = [member for member in cluster.members if member != leader and member.name not in down]
+    may_switch = standbys and not options.scheduled_at and not restarts.lowers(leader)
+    if leader in members and may_switch and not options.switchover:
+        lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
+    warnings = restart_risks.warnings(cluster, members, down)
+    forecast.confirm(context, cluster, question(members, options, cluster.leader_name), *lines, warnings=warnings)
+
+
 def question(members: Sequence[Member], options: RestartOptions, leader: str | None = None) -> str:
     names = ", ".join(member.name for member in members)
     order = " in this order" if len(members) > 1 and not options.scheduled_at else ""
@@ -167,13 +188,28 @@ def _conditions(options: RestartOptions) -> str:
     return pending + (f" if older than {options.version}" if options.version else "")
 
 
-def _forecast(context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> Forecast:
+def _expected(
+    cluster: Cluster, members: Sequence[Member], options: RestartOptions, unready: Mapping[str, str], down: Mapping[str, str]
+) -> Forecast:
+    """Returns what the restarts would do. Members in `unready` would be skipped, and those in `down` are of no help."""
+    expected = of_restart(cluster, members, unready, _when(options), _conditions(options), moves=options.switchover)
+    standby = restart_risks.blocks_commits(cluster, members, down)
+    if standby is None:
+        return expected
+    commits = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
+    text = f"{expected.writes.text} {commits}" if cluster.leader_member in members else commits
+    return expected._replace(writes=expected.writes._replace(text=text))
+
+
+def _forecast(
+    context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions, down: Mapping[str, str]
+) -> Forecast:
     """The answer to --dry-run."""
     unready = forecast.unready(context, members, busy=options.scheduled_at is None)
     if options.scheduled_at and not options.force:
         scheduled = [member.name for member in members if member.scheduled_restart]
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
-    found = of_restart(cluster, members, unready, _when(options), _conditions(options), moves=options.switchover)
+    found = _expected(cluster, members, options, unready, down)
     if not options.switchover or cluster.leader_member not in members:
         return found
     why = leader_restart.blocker(context, cluster, member_operations.ask_cluster(context, cluster))
@@ -185,7 +221,7 @@ def _restart(
 ) -> list[MemberResult]:
     """Restarts the members one after another, and prints each result."""
     settings = cluster.settings
-    start_timeout = parse_seconds(options.timeout) if options.timeout else settings.primary_start_timeout
+    start_timeout = parse_duration(options.timeout) if options.timeout else settings.primary_start_timeout
     timeout = member_operations.longest_restart(settings, start_timeout)
     results: list[MemberResult] = []
     others: set[str] = set()
@@ -283,7 +319,7 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
             return None, None
         others |= {member.name for member in cluster.members if member.state == State.RESTARTING}
         not_running = [member for member in cluster.members if member.name in others and member.state != State.RUNNING]
-        in_transition = [member.name for member in not_running if member.state in _IN_TRANSITION]
+        in_transition = [member.name for member in not_running if member.state in restart_risks.IN_TRANSITION]
         left = until - context.clock.now()
         if left <= 0 or not in_transition:
             return cluster, not_running[0].name if not_running else None
@@ -297,9 +333,18 @@ def request_body(options: RestartOptions) -> dict[str, object]:
         "restart_pending": True if options.pending and not options.insist else None,
         "postgres_version": options.version,
         "schedule": options.scheduled_at.isoformat() if options.scheduled_at else None,
-        "timeout": options.timeout,
+        "timeout": options.timeout and _for_agent(options.timeout),
     }
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _for_agent(duration: str) -> str | float:
+    """Converts a duration such as `5m` to seconds, because agents read only PostgreSQL's units."""
+    try:
+        parse_seconds(duration)
+    except ValueError:
+        return math.ceil(parse_duration(duration))
+    return duration
 
 
 def explain_result(result: MemberResult, options: RestartOptions) -> MemberResult:
