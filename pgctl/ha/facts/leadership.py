@@ -1,4 +1,4 @@
-"""Facts about who is the next leader: what is requested, who may take over, and who is ahead."""
+"""These facts decide who is the next leader: what is requested, who may take over, and who is ahead."""
 
 from collections.abc import Callable
 
@@ -41,13 +41,13 @@ def _show_request(view: ReadView) -> str:
     if left > 0:
         return f"the switchover that is requested is due in {show_seconds(left)}"
     what = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
-    over = vacancy.duration(view) > failover_requests.GRACE
-    return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
+    grace_is_over = vacancy.duration(view) > failover_requests.GRACE
+    return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if grace_is_over else what
 
 
 def _show_timelines(view: ReadView) -> str:
-    known = view.cluster.history.timeline
-    return f"the server is on timeline {view.server.timeline or 'unknown'}, the cluster on {known or 'an unknown one'}"
+    timeline = view.cluster.history.timeline
+    return f"the server is on timeline {view.server.timeline or 'unknown'}, the cluster on {timeline or 'an unknown one'}"
 
 
 def _show_blockers(view: ReadView) -> str:
@@ -57,16 +57,17 @@ def _show_blockers(view: ReadView) -> str:
 
 
 def _show_positions(view: View) -> str:
-    """How far the WAL of each member goes, as it counts in a race."""
+    """Lists the WAL position of each member, as it counts in an election."""
     if view.peers is None:
         return "no other member was asked"
-    others = (f"{each.name} {f'at {lsns.show(each.lsn)}' if each.lsn else 'is unreachable'}" for each in view.peers)
+    others = (f"{peer.name} at {lsns.show(peer.lsn)}" if peer.lsn else f"{peer.name} is unreachable" for peer in view.peers)
     own = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
     return f"{', '.join(others) or 'there is no other member'}; here {own}"
 
 
-def _shown(blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
-    return lambda view: f"it {found.text}" if (found := blocker(view)) else ""
+def _shown(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
+    """Turns a function that finds a blocker into one that describes it."""
+    return lambda view: f"it {blocker.text}" if (blocker := find_blocker(view)) else ""
 
 
 # --- switchover and failover requests ---------------------------------------------------------------------------------
@@ -127,11 +128,11 @@ def candidate_expected(view: ReadView) -> bool:
     lambda view: server_facts.show_control(view) if server_facts.handing_over(view) else "",
 )
 def switchover_failed(view: ReadView) -> bool:
-    """The server here is down for it, and no member is known to have all of its WAL."""
+    """The server here was stopped for the switchover, and no member is known to have all of its WAL."""
     request = view.cluster.failover_request
-    planned = server_facts.handing_over(view) and request is not None and request.switchover
-    arrives = server_facts.cleanly_stopped(view) and candidate_expected(view)
-    return planned and server_facts.server_down(view) and not arrives
+    is_switchover = server_facts.handing_over(view) and request is not None and request.switchover
+    wal_arrives = server_facts.cleanly_stopped(view) and candidate_expected(view)
+    return is_switchover and server_facts.server_down(view) and not wal_arrives
 
 
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)
@@ -147,8 +148,9 @@ def asked_to_lead(view: ReadView) -> bool:
 )
 def another_asked_to_lead(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    since = view.recall(Vacancy).since
-    if not failover_requests.due(view) or request is None or since is None or view.now - since > failover_requests.GRACE:
+    leaderless_since = view.recall(Vacancy).since
+    within_grace = leaderless_since is not None and view.now - leaderless_since <= failover_requests.GRACE
+    if request is None or not failover_requests.due(view) or not within_grace:
         return False
     if request.candidate and request.candidate != view.me:
         peer = next((peer for peer in view.peers or () if peer.name == request.candidate), None)
@@ -193,9 +195,9 @@ def free_to_lead(view: ReadView) -> bool:
     "the lease of the former leader has ended",
 )
 def former_leader_may_accept_writes(view: ReadView) -> bool:
-    """The DCS has lost all its keys, or that lease alone. A member that asks no other does not wait for the latter."""
-    takes_part = view.peers is not None or asked_to_lead(view)
-    return vacancy.may_accept_writes(view) or (takes_part and early_loss.time_to_wait(view) > 0)
+    """The DCS may have lost all of its keys, or only that lease. Only a member in the election waits for the latter."""
+    is_in_election = view.peers is not None or asked_to_lead(view)
+    return vacancy.may_accept_writes(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)
@@ -231,8 +233,8 @@ def members_unaware(view: View) -> bool:
 )
 def promotion_overdue(view: ReadView) -> bool:
     promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
-    ready = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
-    return promoting and crash_recovery.promotion_overdue(view) and bool(ready.intersection(_candidates(view)))
+    nothing_to_replay = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
+    return promoting and crash_recovery.promotion_overdue(view) and bool(nothing_to_replay.intersection(_candidates(view)))
 
 
 @fact(
@@ -277,9 +279,9 @@ def _candidates(view: ReadView) -> tuple[str, ...]:
     lambda view: f"{server_facts.show_unresponsive(view)}, and {server_facts.show_start_failures(view)}",
 )
 def server_stuck(view: ReadView) -> bool:
-    starting = server_facts.starting_too_long(view) and candidate_available(view)
+    starts_too_long = server_facts.starting_too_long(view) and candidate_available(view)
     unresponsive = server_facts.unresponsive(view) and not serving.disk_stalled(view)
-    return unresponsive or starting or promotion_overdue(view)
+    return unresponsive or starts_too_long or promotion_overdue(view)
 
 
 # --- what the others have --------------------------------------------------------------------------------------------
