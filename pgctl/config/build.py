@@ -172,7 +172,7 @@ def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str)
     run_dir = run_dir_of(reader.text("pgctl.run_dir"), data_dir)
     if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
         reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
-    return AgentSection(name, scope, run_dir, tags.read(written))
+    return AgentSection(name, scope, run_dir, tags.read(written), reader.text("site").strip() or None)
 
 
 def _rest(reader: Reader) -> RestSection:

@@ -5,6 +5,7 @@
 scope: prod  # name of the cluster
 # namespace:  # first part of the keys' path in the DCS
 name: node1  # name of this member, unique in the cluster
+# site:  # rack, room or availability zone of this host
 
 # log:
   # type:  # plain or json

@@ -60,7 +60,7 @@ _ETCD = {
 _SERVER_VARIABLES = ("listen", "connect_address", "proxy_address", "data_dir", "config_dir", "bin_dir", "pgpass")
 
 TABLE: tuple[ConfigKey, ...] = (
-    *(ConfigKey(name, "text", name.upper()) for name in ("scope", "namespace", "name")),
+    *(ConfigKey(name, "text", name.upper()) for name in ("scope", "namespace", "name", "site")),
     ConfigKey("thread_pool_size", "number", "THREAD_POOL_SIZE", "size of a thread pool that does not exist here"),
     ConfigKey("thread_stack_size", "text", "THREAD_STACK_SIZE", "stack size of threads"),
     *_keys(
