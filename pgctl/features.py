@@ -17,7 +17,12 @@ import importlib
 from typing import Any
 
 _ALL = ("rules.table", "agent.extension", "verdict", "cli.table", "cli.doctor")
-_PARTS = {"pgctl.upgrade": _ALL, "pgctl.backup": _ALL, "pgctl.setup": ("agent.extension", "cli.table")}
+_PARTS = {
+    "pgctl.upgrade": _ALL,
+    "pgctl.backup": _ALL,
+    "pgctl.pair": ("rules.table", "agent.extension", "verdict"),
+    "pgctl.setup": ("agent.extension", "cli.table"),
+}
 PACKAGES = tuple(_PARTS)
 ORIGIN = "pgctl.backup.cli.from_backup"
 

@@ -236,6 +236,7 @@ class Loop:
             forgotten=self._executor.forgotten,
             hazard=services.published_state.inspection.hazard,
             silent=services.hosts.silent,
+            contact=services.published_state.contact,
         )
 
     def _publish(self, result: CycleResult, now: Instant) -> None:

@@ -7,11 +7,11 @@ effects. The module also prints the tables for people (`pgctl-agent rules`).
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.ha import irreversible
-from pgctl.ha.actions import data
+from pgctl.ha import irreversible, superseded
+from pgctl.ha.actions import data, standby_cluster
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
-from pgctl.ha.rules.job import INTERRUPTION, WITHHOLDING
+from pgctl.ha.rules.job import INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync.evidence import SyncEvidence
@@ -49,6 +49,9 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     if objection := _first_objection(view, plan):
         rule = WITHHOLDING
         plan = data.withhold(view, objection)
+    elif objection := superseded.objection(view, plan.effects):
+        rule = KEEPING_CLOSED
+        plan = standby_cluster.keep_closed(view, plan, objection)
     if view.running is not None and _starts_job(plan):
         # Only one job runs at a time. The running one is interrupted now, and a later cycle can start the new one.
         plan = replace(INTERRUPTION.then(view), reason=f"{rule.id} {rule.sentence}")

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pgctl.ha import early_loss, irreversible, retries, vacancy
+from pgctl.ha import early_loss, irreversible, retries, superseded, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
@@ -19,6 +19,7 @@ Observer = Callable[[View], tuple[Any, ...]]
 OBSERVERS: tuple[Observer, ...] = (
     vacancy.observe,
     early_loss.observe,
+    superseded.observe,
     retries.observe,
     retries.observe_refusals,
     progress.observe,

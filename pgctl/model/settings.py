@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from pgctl.model.member import nothing
 from pgctl.model.values import json_values, parameter_durations, plain_values, postgresql_section
 from pgctl.model.values.merge import merge_patch as merge_patch
+from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
@@ -52,6 +53,7 @@ class Settings(NamedTuple):
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
     proxy: Proxy | None = None
+    pair: Pair | None = None
 
     @property
     def stop_timeout(self) -> float:
@@ -181,6 +183,7 @@ TABLE: tuple[Setting, ...] = (
     ),
     Setting("ignore_slots", Kind.MATCHERS, "slots to leave alone"),
     Setting("proxy", Kind.PROXY, "the hosts and the address of `pgctl setup --proxy`"),
+    Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
     Setting("postgresql", Kind.MAPPING, "the server's configuration"),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}

@@ -96,6 +96,7 @@ RESTRICTED = (
         (
             "agent/*",
             "backup/agent/*",
+            "pair/agent/link.py",
             "cli/demo/supervisor.py",
             "dcs/*",
             "primitives/http_connection.py",
@@ -227,7 +228,7 @@ PURE = (
             (f"pgctl.{name}.rules", "pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units"),
             _VALUES,
         )
-        for name in ("upgrade", "backup")
+        for name in ("upgrade", "backup", "pair")
     ),
 )
 

@@ -107,6 +107,7 @@ from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
+from pgctl.model.partner import Contact
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import (
     UNANSWERED,
@@ -218,6 +219,7 @@ class Draft:
     hazard: str = ""
     memory: Memory = Memory()
     silent: frozenset[str] = frozenset()
+    contact: Contact = Contact()
 
 
 @cache
@@ -237,7 +239,8 @@ def read(lines: list[str]) -> View:
         name, *rest = shlex.split(line, comments=True) or [""]
         if name:
             words = Words(rest)
-            READERS[name](draft, words)
+            if name in READERS or not any(name in feature.READERS for feature in features()):
+                READERS[name](draft, words)
             for feature in features():
                 if name in feature.READERS:
                     feature.READERS[name](draft, words)
@@ -262,6 +265,7 @@ def read(lines: list[str]) -> View:
         logical=draft.logical,
         hazard=draft.hazard,
         silent=draft.silent,
+        contact=draft.contact,
     )
 
 

@@ -50,7 +50,7 @@ class PromiseFile:
 
 def configuration(node: Any) -> Configuration:
     return Configuration(
-        AgentSection(node.name, "sim", tags=node.tags),
+        AgentSection(node.name, node.scope, tags=node.tags),
         StoreSection("etcd3"),
         RestSection("localhost", connect_address=f"{node.name}:8008"),
         CtlSection(),
@@ -81,7 +81,7 @@ class Agent:
             node.server.kept_settings,
         )
         jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs}.items()}
-        extensions = replace(wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), periodic=())
+        extensions = replace(wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), periodic=node.periodic)
         self.real = wiring.Agent(configuration(node), None, {}, platform=platform, extensions=extensions)
         self.services = self.real.services
         self.observer.attach()

@@ -21,7 +21,7 @@ from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
 from pgctl.primitives.units import Instant
 from tests.sim import logical_model
-from tests.sim.postgres_model import Server, records
+from tests.sim.postgres_model import Server, records, server_name
 from tests.sim.record_agents import Rewound, SlotChanged
 from tests.sim.scheduler import Event, sleep
 
@@ -155,7 +155,7 @@ class LocalServer:
 
     def _reached(self, upstream: Upstream | None) -> Server | None:
         """That server, if it answers this host."""
-        other = self.world.servers.get(upstream.name if upstream else "")
+        other = self.world.servers.get(server_name(upstream) if upstream else "")
         return other if other is not None and other.serves and self.world.linked(self.node.name, other.name) else None
 
     # --- small changes --------------------------------------------------------------------------------------------------

@@ -49,7 +49,7 @@ class RestServer:
     def serve(self, method: str, target: str, body: bytes | None, sender: str) -> Response:
         """Resumes the handler whenever its wait is over."""
         clock = self.handler.clock
-        steps = self._answer(method, target, body, Requester(sender))
+        steps = self._answer(method, target, body, Requester(sender, is_local=True))  # as if it had logged in
         try:
             wait = next(steps)
             while True:

@@ -65,6 +65,9 @@ class Node:
         self.device, self.mark, self.watchdog_mode = DeviceModel(self), MarkModel(), "off"
         self.promise_file = PromiseFile(self)
         self.agent: Agent | None = None
+        self.scope = "sim"
+        self.periodic = ()
+        """The periodic work that its agent runs."""
         self.lives = 0
         """How many agents have started here."""
         self.postmaster_began = 0.0

@@ -19,7 +19,7 @@ from pgctl.model.server import Phase
 from pgctl.primitives.errors import PgctlError
 from pgctl.upgrade.rules.jobs import FollowUpgrade
 from tests.sim import scheduler, spread, status_model, stored
-from tests.sim.postgres_model import records
+from tests.sim.postgres_model import records, server_name
 from tests.sim.record import (
     ActBegan,
     DataRemoved,
@@ -254,7 +254,7 @@ class Observer:
             self._node.remove_by_order()
         logs = (log for one in world.servers.values() for log in (*one.kept_logs, one.wal if one is not server else ()))
         elsewhere = world.replication.archived.union(*logs)
-        source = world.servers[job.source.name]
+        source = world.servers[server_name(job.source)]
         followed = {source.timeline, *dict(source.switches)}
         diverged = source.wal[: len(server.wal)] != server.wal or server.timeline not in followed
         diverged = diverged or incomplete or server.identifier != source.identifier

@@ -30,7 +30,7 @@ from pgctl.model.server import (
     WalEnd,
     WalSender,
 )
-from pgctl.model.server_config import ServerConfig, SlotPlan
+from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
 from tests.sim.sync_names_model import SyncNames
@@ -45,6 +45,11 @@ UNREPLAYED = 0x100000
 
 def position(count: int) -> Lsn:
     return Lsn(BASE + count * RECORD)
+
+
+def server_name(upstream: Upstream) -> str:
+    """Returns which simulated server that is. A member of another cluster is known by its host alone."""
+    return upstream.host if upstream.remote and upstream.host != "remote" else upstream.name
 
 
 def records(at: int) -> int:
@@ -480,7 +485,7 @@ class Server:
     def configure(self, conf: ServerConfig) -> None:
         """Writes the configuration. The upstream is read at once, the names with the next `reload` or `start`."""
         if conf.standby:
-            before, self.upstream = self.upstream, conf.upstream.name if conf.upstream else None
+            before, self.upstream = self.upstream, server_name(conf.upstream) if conf.upstream else None
             self.streams = self.streams and before == self.upstream
         parameters = conf.postgresql.get("parameters") or {}
         own = parameters.get("synchronous_standby_names", "") if isinstance(parameters, Mapping) else ""

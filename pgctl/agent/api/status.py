@@ -14,7 +14,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import diagnosis, events, holdups, inspection
+from pgctl.model import diagnosis, events, holdups, inspection, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
@@ -144,6 +144,8 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         ]
     }
     found |= diagnosis.to_mapping(snapshot.inspection.diagnosis)
+    if (link := partner.link_of(snapshot.contact, now)) is not None:
+        found["pair"] = partner.write_link(link)
     if snapshot.alerts is not None:
         found["alerts"] = snapshot.alerts
     if snapshot.view.host.memory:

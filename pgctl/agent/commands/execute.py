@@ -113,7 +113,8 @@ class CommandExecutor:
 
     def execute(self, command: Command, view: View) -> None:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
-        log.info("%s %s was requested", command.method, command.path)
+        level = logging.DEBUG if command.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
+        log.log(level, "%s %s was requested", command.method, command.path)
         try:
             self._until = Instant(self._clock.now() + view.settings.ttl / 3)
             act: Act = self._more.get(command.act) or getattr(CommandExecutor, command.act)

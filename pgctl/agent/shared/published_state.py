@@ -19,6 +19,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
 from pgctl.model.inspection import Inspection
+from pgctl.model.partner import Contact
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
@@ -55,6 +56,7 @@ class AgentSnapshot:
     votes: tuple[EtcdStatus, ...] = ()
     alerts: Mapping[str, object] | None = None
     inspection: Inspection = Inspection()
+    contact: Contact = Contact()
 
 
 class PublishedState:
@@ -95,6 +97,10 @@ class PublishedState:
         """The voting members of etcd, and whether each answers."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
+        self.contact = Contact()
+        """What has been heard of the other cluster of a pair."""
+        self.view_listeners: list[Callable[[View], None]] = []
+        """The loop calls them with each new view. They must not block."""
         self.inspection = Inspection()
         self.renew_inspection: Callable[[], None] = lambda: None
         """Queries the server for `inspection`, unless that has just been done."""
@@ -104,6 +110,8 @@ class PublishedState:
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
         self._snapshot = _with_view(self._snapshot, view)
+        for listener in self.view_listeners:
+            listener(view)
         self._notify()
         self._wake_sleepers()
 
@@ -185,6 +193,7 @@ class PublishedState:
             votes=self.votes,
             alerts=self.alerts,
             inspection=self.inspection,
+            contact=self.contact,
         )
 
 

@@ -6,6 +6,7 @@ fence, and can release the leader lock without a stop, a promotion or a new time
 
 from dataclasses import replace
 
+from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover import takeover
@@ -47,6 +48,20 @@ def stop_primary(view: View) -> Plan:
     """Shuts down a primary in a standby cluster, so that the remote continues where its WAL ends. Keeps lease and fence."""
     stop = Stop(mode=StopMode.FAST, checkpoint=True, timeout=STAND_DOWN_WITHIN)
     return Plan((StartJob(stop),), reason=f"to follow {_address(view)}")
+
+
+def stop_superseded(view: View) -> Plan:
+    """Shuts the primary down without delay. A partner that still streams gets all its WAL, if that takes no longer."""
+    stop = Stop(mode=StopMode.FAST, timeout=view.margin)
+    return Plan((*reconcile.arm_fence(view), StartJob(stop)), reason="the cluster at the other site was promoted")
+
+
+def keep_closed(view: View, withheld: Plan, objection: str) -> Plan:
+    """Waits in the place of a plan that would open the server for writes. The link to the partner wakes the loop."""
+    if kept := superseded.without_opening(withheld.effects):
+        return replace(withheld, effects=kept, wake_in=0.0, reason=objection)
+    waiting = replace(view, memory=view.memory._replace(needs_operator=f"it does not accept writes, because {objection}"))
+    return replace(reconcile.quiet(waiting), wake_in=1.0, reason=objection)
 
 
 def become_standby(view: ReadView) -> Plan:

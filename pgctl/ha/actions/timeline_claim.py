@@ -46,4 +46,6 @@ def free_timeline(view: View) -> int:
     if cluster is None:
         return 0
     others = [member.timeline or 0 for member in cluster.members] + [peer.timeline or 0 for peer in view.peers or ()]
-    return max(own, cluster.history.timeline, cluster.timeline_claim.timeline, *others, 0) + 1
+    free = max(own, cluster.history.timeline, cluster.timeline_claim.timeline, *others, 0) + 1
+    pair = view.settings.pair
+    return free if pair is None or pair.may_open(free) else free + 1

@@ -8,6 +8,7 @@ they leave out.
 A question that no rule asks directly is a plain function. Facts about other subjects have files of their own here.
 """
 
+from pgctl.ha import superseded
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
@@ -92,6 +93,8 @@ def _why_no_rewind(view: View) -> str | None:
     retries = view.recall(Retries)
     if view.lost_promotion:  # the data may have every commit since the snapshot, so it is set aside
         return outdated_dcs.describe(view)
+    if superseded.keeps_own_wal(view):
+        return "the data may have commits that the promoted partner never received, so it is set aside"
     if retries.rewind_failures:
         return f"it failed: {_show_last_failure(view)}"
     if retries.rewinds >= MAX_REWINDS:
@@ -362,7 +365,8 @@ def rewindable(view: View) -> bool:
 def rewind_due(view: View) -> bool:
     """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
     retries = view.recall(Retries)
-    return view.server.can_rewind and view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
+    is_due = view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
+    return view.server.can_rewind and is_due and not superseded.keeps_own_wal(view)
 
 
 @fact("this member may be reinitialized", "this member may not be reinitialized", _why_no_rebuild)

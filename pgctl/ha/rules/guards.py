@@ -7,6 +7,7 @@ restart or replace it.
 A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
 """
 
+from pgctl.ha import superseded
 from pgctl.ha.actions import lead, reconcile, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
@@ -125,12 +126,24 @@ def follows(view: View) -> bool:
     return situation(view) is Situation.FOLLOW
 
 
+@fact("the partner has become the primary cluster", "no partner has become the primary cluster")
+def cluster_superseded(view: View) -> bool:
+    return superseded.is_superseded(view)
+
+
 GUARDS = (
     local_rule(
         "follow.10 restored.10 upgrade.10 alien.05",
         "the server accepts writes, and this member is not the leader: stop it",
         [accepts_writes, deposed, ~jobs.busy],
         stop_deposed,
+    ),
+    # Also in a pause, and without the DCS.
+    local_rule(
+        "lead.05",
+        "the server accepts writes, and the partner has become the primary cluster: shut it down",
+        [cluster_superseded, accepts_writes, ~jobs.busy],
+        standby_cluster.stop_superseded,
     ),
     rule(
         "follow.12",

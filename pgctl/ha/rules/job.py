@@ -100,3 +100,8 @@ WITHHOLDING = local_rule(
     "job.45", "another rule would give up data that no other member is known to have: wait for evidence", [], lead.wait_soon
 )
 """In the place of a rule whose effects the gate `irreversible` objects to. `decide` makes the plan from the objection."""
+
+KEEPING_CLOSED = local_rule(
+    "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], lead.wait_soon
+)
+"""In the place of a rule to whose effects `ha.superseded` objects. `decide` makes the plan from the objection."""

@@ -12,7 +12,7 @@ from pgctl.ha.rules.down import DOWN
 from pgctl.ha.rules.empty import EMPTY
 from pgctl.ha.rules.follow import FOLLOW
 from pgctl.ha.rules.guards import GUARDS
-from pgctl.ha.rules.job import INTERRUPTION, JOB, WITHHOLDING
+from pgctl.ha.rules.job import INTERRUPTION, JOB, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.lame import LAME
 from pgctl.ha.rules.lead import LEAD
 from pgctl.ha.rules.other_version import UPGRADE
@@ -81,7 +81,13 @@ class Rulebook:
 
     @cached_property
     def by_id(self) -> Mapping[str, Rule]:
-        rows = (*self.guards, INTERRUPTION, WITHHOLDING, *(row for table in self.tables.values() for row in table))
+        rows = (
+            *self.guards,
+            INTERRUPTION,
+            WITHHOLDING,
+            KEEPING_CLOSED,
+            *(row for table in self.tables.values() for row in table),
+        )
         return {id: row for row in rows for id in row.ids}
 
     @cached_property

@@ -16,6 +16,7 @@ from pgctl.model.member import Member, State, slot_name
 from pgctl.model.server import Slot
 from pgctl.model.server_config import WantedSlot
 from pgctl.model.settings import Settings
+from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.merge import SLOTS
 from pgctl.primitives.units import Instant
 
@@ -146,8 +147,9 @@ def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
 
 
 def of_members(view: ReadView) -> tuple[str, ...]:
-    """The slots that exist only for the sake of members, present or not."""
-    names = {*owners(view), *view.cluster.status.retain_slots} - view.settings.slots.keys()
+    """The slots that exist only for the sake of members, present or not, or of the partner's."""
+    of_partner = () if view.settings.pair is None else (pair_setting.SLOT,)
+    names = {*owners(view), *view.cluster.status.retain_slots, *of_partner} - view.settings.slots.keys()
     return tuple(name for name in sorted(names) if not ignored(view, Slot(name, PHYSICAL, False)))
 
 
@@ -155,6 +157,9 @@ def of_members(view: ReadView) -> tuple[str, ...]:
 def _defined(settings: Settings) -> Mapping[str, WantedSlot]:
     kind = "standby" if settings.standby_cluster is not None else "primary"
     slots = {name: permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
+    pair = settings.pair
+    if pair is not None and (pair.is_primary or pair.step is pair_setting.Step.HANDED_OVER):
+        slots[pair_setting.SLOT] = WantedSlot(pair_setting.SLOT)
     return {name: slot for name, slot in slots.items() if slot is not None}
 
 

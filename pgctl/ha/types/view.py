@@ -15,6 +15,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.events import LostWal
 from pgctl.model.failsafe import Promise
 from pgctl.model.member import MemberName, ScheduledRestart, State, Tags
+from pgctl.model.partner import Contact
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import LogicalResult
@@ -186,6 +187,8 @@ class View:
     """The `hazards.Hazard` that the agent has found for this member."""
     lost_promotion: str = ""
     """The member whose promotion the DCS has lost. `cluster` is corrected for that: `replication.outdated_dcs`."""
+    contact: Contact = Contact()
+    """What this agent has heard of the other cluster of a pair."""
     memory: Memory = Memory()
 
     @property

@@ -31,6 +31,7 @@ def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[st
         *(f"postgresql.{key}" for key, value in new.items() if value != old.get(key) and not _is_harmless(key)),
         # The remote primary supplies the cluster's roles and functions, and receives the replication password.
         *(f"standby_cluster.{key}" for key, value in remote[1].items() if value != remote[0].get(key)),
+        *(["pair"] if after.get("pair") != before.get("pair") else []),  # the partner supplies all other settings
         *(["notify"] if after.get("notify") != before.get("notify") else []),  # the agents call what it names
         *(f"slots.{name}.plugin" for name, slot in slots[1].items() if slot != slots[0].get(name) and _has_path(slot)),
     )

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from pgctl.model.values import json_values, postgresql_section, proxy
+from pgctl.model.values import json_values, pair, postgresql_section, proxy
 from pgctl.primitives import spelling
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_duration, parse_int, parse_seconds
 
@@ -70,6 +70,7 @@ class Kind(StrEnum):
     MATCHERS = "list of mappings"
     MAPPING = "mapping"
     PROXY = "proxy"
+    PAIR = "pair"
 
 
 _PARSERS: Mapping[Kind, Callable[[str], float]] = {
@@ -239,6 +240,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.MATCHERS: _matchers,
     Kind.MAPPING: _postgresql,
     Kind.PROXY: lambda value: (proxy.read(value), ""),
+    Kind.PAIR: lambda value: (pair.read(value), ""),
 }
 
 

@@ -1,0 +1,120 @@
+"""The guard that keeps one cluster of a pair from accepting writes while the other one may. Pure.
+
+A guard stops a primary whose cluster is `superseded`, and `decide` holds back every job that would open a server for
+writes while there is an `objection`. A cluster without a partner never has one. `pgctl.pair.rules.protocol` has the proof.
+
+A cluster that was out of service cannot know whether its partner was promoted meanwhile. So a member opens its server only
+while it is *cleared*: it has lately had evidence that its cluster is the primary one. Evidence is kept in memory, by a
+monotonic clock, so none survives a power cut. An ordinary failover has it, and does not wait for the other site.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.types.effects import Answer, ClaimTimeline, HoldLease, Request, StartJob
+from pgctl.ha.types.view import View
+from pgctl.model.member import Role, State
+from pgctl.model.partner import Contact
+from pgctl.model.server import Phase
+from pgctl.model.values.pair import Pair, Step, Term
+from pgctl.primitives.units import Instant
+
+CLEARED_FOR = 60.0
+"""Seconds, beyond two leases, for which a cluster may be without a leader until it has to ask its partner."""
+
+
+class Clearance(NamedTuple):
+    """When this member last had evidence that its cluster is the primary one."""
+
+    at: Instant | None = None
+    keys_count_from: Instant | None = None
+    """From then on a key that shows a running primary is evidence. After a power cut an old key stays for a ttl."""
+
+
+def observe(view: View) -> Clearance:
+    if view.settings.pair is None:
+        return Clearance()
+    last = view.recall(Clearance)
+    leader = view.cluster.leader_member if view.cluster is not None else None
+    shows_primary = leader is not None and leader.role == Role.PRIMARY and leader.state == State.RUNNING
+    keys_count_from = None
+    if view.cluster is not None:
+        keys_count_from = last.keys_count_from or Instant(view.now + view.settings.ttl + 1) if shows_primary else view.now
+    sees_primary = shows_primary and keys_count_from is not None and view.now >= keys_count_from
+    # As long as some member holds the leader lock, the cluster is in service, however long its recovery takes.
+    stays_in_service = is_cleared(view) and view.cluster is not None and view.cluster.leader is not None
+    if view.server.phase is Phase.PRIMARY or sees_primary or stays_in_service:
+        return Clearance(view.now, keys_count_from)
+    return Clearance(last.at, keys_count_from)
+
+
+def contact(view: View) -> Contact:
+    """Returns what this agent has heard of the present partner."""
+    pair = view.settings.pair
+    return view.contact if pair is not None and view.contact.pair_id == pair.id else Contact()
+
+
+def cleared_at(view: View) -> Instant | None:
+    """Returns the time of the last evidence, be it this member's own or another's."""
+    return max((at for at in (view.recall(Clearance).at, contact(view).vouched_at) if at is not None), default=None)
+
+
+def is_cleared(view: View) -> bool:
+    at = cleared_at(view)
+    return at is not None and view.since(at) <= CLEARED_FOR + 2 * view.settings.ttl
+
+
+def latest_term(view: View, pair: Pair) -> Term:
+    """Returns the stored term, or a higher one that the partner has reported."""
+    heard = contact(view).highest
+    return heard if heard is not None and heard.number > pair.term.number else pair.term
+
+
+def is_superseded(view: View) -> bool:
+    """Returns whether the partner may accept writes, by the stored term or by one that this agent has only heard of."""
+    pair = view.settings.pair
+    return pair is not None and not (pair.is_primary and latest_term(view, pair) == pair.term)
+
+
+def has_handed_over_wal(view: View, term: Term) -> bool:
+    """Returns whether the server here has replayed the shutdown checkpoint with which that term begins."""
+    server = view.server
+    if term.forced or server.phase is Phase.PRIMARY:
+        return True
+    on_its_timeline = server.phase is Phase.STANDBY and (server.timeline or 0) >= term.timeline
+    return on_its_timeline and (server.replay_lsn or 0) > term.lsn
+
+
+def objection(view: View, effects: tuple[Request[Answer], ...]) -> str | None:
+    """Returns why these effects must not open the server for writes now, or None if they may, or do not."""
+    pair = view.settings.pair
+    if pair is None or not any(isinstance(effect, StartJob) and effect.job.makes_writable for effect in effects):
+        return None
+    if is_superseded(view):
+        return f"{pair.partner} has become the primary cluster"
+    if pair.step in (Step.STOPPING, Step.FENCING):
+        return f"a change of roles with {pair.partner} is under way"
+    if pair.step is Step.TAKING_OVER and not has_handed_over_wal(view, pair.term):
+        return f"the last WAL of {pair.partner} has not arrived here"
+    if not is_cleared(view):
+        return f"{pair.partner} may have been promoted while this cluster was out of service, and has not answered yet"
+    return None
+
+
+def without_opening(effects: tuple[Request[Answer], ...]) -> tuple[Request[Answer], ...]:
+    """Returns what remains of effects that were held back. An election still ends, so that the cluster has a leader."""
+    if not any(isinstance(effect, HoldLease) for effect in effects):
+        return ()
+    return tuple(effect for effect in effects if not isinstance(effect, StartJob | ClaimTimeline))
+
+
+def keeps_own_wal(view: View) -> bool:
+    """Returns whether the data here may have commits that an emergency promotion of the partner has left behind.
+
+    Such data are set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.
+    """
+    pair = view.settings.pair
+    if pair is None or pair.is_primary or not pair.term.forced:
+        return False
+    control = view.server.control
+    timeline = view.server.timeline or (control.last_timeline if control is not None else 0)
+    return timeline <= pair.term.timeline or pair.may_open(timeline)

@@ -1,0 +1,1 @@
+"""A standby cluster at a second site: two clusters that know each other, and of which one at a time accepts writes."""

@@ -1,0 +1,1 @@
+"""What a pair adds to the agent: `extension` lists it."""

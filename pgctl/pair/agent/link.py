@@ -1,0 +1,221 @@
+"""Exchanges reports with the partner, in a thread that exists only once the cluster has one. It decides nothing.
+
+A request carries this member's report, and the answer that of the other member. What is heard goes into the next view. The
+leaders talk every few seconds. Any other member asks only while its cluster has no leader, or while it is not cleared.
+"""
+
+import logging
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.ha import superseded
+from pgctl.ha.types.view import View
+from pgctl.model import partner
+from pgctl.model.backup import BackupState
+from pgctl.model.lsn import Lsn
+from pgctl.model.partner import Contact, Report
+from pgctl.model.values.pair import Pair, Step
+from pgctl.pair.rules import lag, reports
+from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall, CallResult
+
+log = logging.getLogger(__name__)
+
+EVERY = 3.0
+"""Seconds between two exchanges."""
+_WHILE_CHANGING = 0.25
+_HURRIES_FOR = 30.0
+"""Seconds after a change for which a step that clients wait for is followed closely."""
+_ANSWER_WITHIN = Seconds(3.0)
+_POSITIONS_WITHIN = Seconds(0.5)
+_LOOK = Seconds(0.02)
+_CHANGES = threading.Lock()
+"""Held while a contact is replaced. Nothing waits meanwhile."""
+
+
+def change_contact(services: SharedServices, pair: Pair, change: Callable[[Contact], Contact]) -> None:
+    """Changes what the next view has of the partner. What was heard of an earlier partner is dropped."""
+    published = services.published_state
+    with _CHANGES:
+        published.contact = change(published.contact if published.contact.pair_id == pair.id else Contact(pair.id))
+
+
+def report_now(services: SharedServices, view: View, pair: Pair) -> Report:
+    """Returns this member's report with the positions of this moment, if its server gives them."""
+    if view.leads and view.server.queried and view.running is None:
+        with suppress(ServerError):
+            view = replace(view, server=view.server.at(services.server.positions(_POSITIONS_WITHIN)))
+    report = reports.own_report(view, pair, services.published_state.read().scope)
+    last = services.published_state.contact.own
+    return report._replace(lag=last.lag if last is not None and report.accepts_writes else None)
+
+
+def hear(services: SharedServices, pair: Pair, own: Report, report: Report) -> None:
+    """Notes the report of a member of either cluster, and wakes the loop if a decision may depend on it."""
+    after = reports.after_member if report.cluster == own.cluster else reports.after_partner
+    before = services.published_state.contact
+    change_contact(services, pair, lambda contact: after(contact, pair, report, services.clock.now()))
+    contact = services.published_state.contact
+    is_news = before.highest != contact.highest or _essence(before.report) != _essence(contact.report)
+    if is_news or (pair.is_primary and own.cleared_ago is None):
+        services.wakeup.set()
+
+
+def _essence(report: Report | None) -> object:
+    """Returns the fields whose change the other cluster should learn at once."""
+    if report is None:
+        return None
+    roles = (report.term, report.leader, report.accepts_writes, report.streams, report.is_fenced, report.obstacle)
+    return roles, report.members, report.proxy, report.settings, report.repositories
+
+
+class Link:
+    """`follow` runs in the loop's thread, and all else in a thread of its own."""
+
+    def __init__(self, runner: LongCommands) -> None:
+        self._runner = runner
+        self._services = runner.services
+        self._news: threading.Event | None = None
+        self._seen: object = None
+        self._changed_at = 0.0
+        self._samples: tuple[lag.Sample, ...] = ()
+
+    def follow(self, view: View) -> None:
+        """Is called with each view, and has the thread report at once what has changed."""
+        pair = view.settings.pair
+        if pair is None:
+            return
+        if self._news is None:
+            self._news = threading.Event()
+            self._runner.start("partner", self._run)
+        seen = _essence(reports.own_report(view, pair, "")), pair.step
+        if seen != self._seen:
+            self._seen = seen
+            self._changed_at = self._runner.clock.now()
+            self._news.set()
+
+    def _run(self) -> None:
+        assert self._news is not None
+        due = 0.0
+        while not self._runner.stopped():
+            is_news = self._news.wait(min(1.0, max(0.0, due - self._runner.clock.now())))
+            began = self._runner.clock.now()
+            if not is_news and began < due:
+                continue
+            self._news.clear()
+            view = self._services.published_state.last_view
+            pair = view.settings.pair
+            hurries = pair is not None and pair.step is not Step.SETTLED and began - self._changed_at < _HURRIES_FOR
+            due = began + (_WHILE_CHANGING if hurries else EVERY)
+            try:
+                if pair is not None and self._has_to_ask(view, pair, at_once=is_news or hurries):
+                    self._exchange(view, pair)
+            except Exception:
+                log.exception("an unexpected error in the exchange with the other cluster")
+
+    def _has_to_ask(self, view: View, pair: Pair, *, at_once: bool) -> bool:
+        if _lacks_clearance(view, pair):
+            return True
+        if view.another_leads or (view.cluster is None and not view.lease.held):
+            return False
+        heard_at = self._services.published_state.contact.heard_at
+        # The primary cluster asks regularly, and that serves both.
+        return at_once or pair.is_primary or heard_at is None or self._runner.clock.now() - heard_at > EVERY + 0.5
+
+    def _exchange(self, view: View, pair: Pair) -> None:
+        began = self._runner.clock.now()
+        own = report_now(self._services, view, pair)
+        targets = self._targets(view, pair)
+        change_contact(
+            self._services, pair, lambda contact: contact._replace(own=own, asked_since=contact.asked_since or began)
+        )
+        problems = self._ask(targets, pair, own)
+        contact = self._services.published_state.contact
+        if contact.asked_since is not None and problems:
+            if not contact.failure:
+                log.warning("no member of %s answers: %s", pair.partner, problems[0])
+            change_contact(self._services, pair, lambda contact: contact._replace(failure=problems[0]))
+        if own.accepts_writes:
+            self._measure(pair, own, lag.Sample(began, own.received), contact.report)
+        else:
+            self._samples = ()
+        if contact.report is not None:
+            note_repositories(self._services, view, contact.report)
+
+    def _targets(self, view: View, pair: Pair) -> Mapping[str, str]:
+        """Returns name → URL of the members to ask: the partner's leader alone while all is well."""
+        contact = self._services.published_state.contact
+        last = contact.report
+        urls = {name: address.api_url for name, address in pair.members.items()}
+        if _lacks_clearance(view, pair):
+            members = view.last_read.members if view.last_read is not None else ()
+            return urls | {member.name: member.api_url or "" for member in members if member.name != view.me}
+        all_is_well = contact.asked_since is None and pair.step is not Step.FENCING
+        if all_is_well and last is not None and last.leads and last.member in urls:
+            return {last.member: urls[last.member]}
+        return urls
+
+    def _ask(self, targets: Mapping[str, str], pair: Pair, own: Report) -> list[str]:
+        """Notes each answer as it comes, and returns why members of the partner gave none.
+
+        A member that is silent does not delay the news that this one has meanwhile.
+        """
+        assert self._news is not None
+        body = partner.write_report(own)
+        calls = [ApiCall(name, url, "POST", schema.PAIR, body) for name, url in targets.items()]
+        pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
+        deadline = self._runner.clock.now() + _ANSWER_WITHIN
+        hurries = pair.step is not Step.SETTLED
+        problems = []
+        while pending and self._runner.clock.now() < deadline and not self._runner.stopped():
+            was_answered = self._services.published_state.contact.asked_since is None
+            if self._news.is_set() or (was_answered and hurries):
+                return []
+            pending[0].answer(_LOOK)
+            for call in list(pending):
+                if (result := call.answer(Seconds(0))) is not None:
+                    pending.remove(call)
+                    problem = self._take(result, pair, own)
+                    problems += [problem] if problem and result.call.name in pair.members else []
+        return problems or ["no answer in time"]
+
+    def _take(self, result: CallResult, pair: Pair, own: Report) -> str | None:
+        """Notes the report in an answer, or returns why there is none."""
+        report = partner.read_report(result.document)
+        if report is not None and report.pair_id == pair.id:
+            hear(self._services, pair, own, report)
+            return None
+        said = result.problem if result.response is None else result.response.text[:200]
+        return f"{result.call.name}: {said}"
+
+    def _measure(self, pair: Pair, own: Report, sample: lag.Sample, standby: Report | None) -> None:
+        self._samples = lag.with_sample(self._samples, sample, standby.replayed if standby else Lsn(0))
+        measured = own._replace(lag=lag.measure(self._samples, standby) if standby else None)
+        change_contact(self._services, pair, lambda contact: contact._replace(own=measured))
+
+
+def note_repositories(services: SharedServices, view: View, primary: Report) -> None:
+    """Stores which keys the primary cluster's backup repositories have. The members here then ask for them."""
+    pair = view.settings.pair
+    if view.cluster is None or pair is None or pair.is_primary or not view.leads or primary.settings is None:
+        return
+    if primary.repositories in ((), tuple(state.configuration for state in view.cluster.backup)):
+        return
+    with suppress(StoreUnreachable, OutcomeUnknown):  # the next report brings them again
+        stored, revision = services.store.read_backup(budget=_ANSWER_WITHIN)
+        states = (state._replace(configuration=keys) for state, keys in zip(stored, primary.repositories, strict=False))
+        services.store.write_backup(BackupState(*states), expect=revision, budget=_ANSWER_WITHIN)
+
+
+def _lacks_clearance(view: View, pair: Pair) -> bool:
+    return pair.is_primary and not superseded.is_cleared(view)
+
+
+def start(runner: LongCommands, _leads: Callable[[], bool]) -> None:
+    runner.services.published_state.view_listeners.append(Link(runner).follow)

@@ -1,0 +1,89 @@
+"""What a standby leader can find out and arrange when its remote primary is no partner, but a plain server, say."""
+
+import socket
+from contextlib import suppress
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.ha.replication import remote_primary
+from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
+from pgctl.model.server import Phase
+from pgctl.model.server_config import Upstream
+from pgctl.pair.readiness import Examination, Remote
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection, roles
+from pgctl.postgresql.wal import waldump
+from pgctl.primitives.errors import RequestRefused, ServerError
+from pgctl.primitives.units import Seconds
+from pgctl.setup import renewal
+
+_CONNECT_WITHIN = 2.0
+_WITHIN = 10.0
+_CHECKPOINT_LENGTHS = (160, 168, 176)
+"""Bytes from the beginning of a checkpoint record, or of its segment, to its end. It depends on the version."""
+
+
+def examine(runner: LongCommands, _command: Command) -> Document:
+    """Answers whether the remote primary has stopped, and whether all its WAL is here. Changes nothing."""
+    view = runner.services.published_state.last_view
+    upstream = remote_primary.upstream(view)
+    if upstream is None or view.server.phase is not Phase.STANDBY:
+        return Examination()._asdict()
+    instance = runner.server.configured()
+    hosts = [_ask(instance, Upstream(upstream.name, host.strip(), upstream.port)) for host in upstream.host.split(",")]
+    states = {state for state, _ in hosts}
+    remote = next(state for state in (Remote.WRITABLE, Remote.STANDBY, Remote.UNKNOWN, Remote.STOPPED) if state in states)
+    positions = runner.server.positions(Seconds(_CONNECT_WITHIN))
+    replayed = positions.replay_lsn or Lsn(0)
+    has_most = replayed >= max(positions.lsn or 0, *(position for _, position in hosts))
+    timeline = positions.timeline or view.server.timeline or 1
+    has_all_wal = remote is not Remote.WRITABLE and has_most and _ends_with_shutdown(instance, timeline, replayed)
+    return Examination(remote, has_all_wal)._asdict()
+
+
+def _ask(instance: Instance, server: Upstream) -> tuple[Remote, Lsn]:
+    """Returns the state of one server and its position, by the replication login."""
+    try:
+        socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
+        deadline = instance.after(_CONNECT_WITHIN)
+        with connection.remote_replication(instance, server, deadline) as conn:
+            position = lsns.parse(str(conn.row("IDENTIFY_SYSTEM", None, deadline)[2]))
+            # A primary whose sessions begin read-only is still a primary.
+            read_only, by_default = (
+                conn.row(f"SHOW {name}", None, deadline)[0] == "on"
+                for name in ("transaction_read_only", "default_transaction_read_only")
+            )
+    except ConnectionRefusedError:
+        return Remote.STOPPED, Lsn(0)
+    except (OSError, UnicodeError, ServerError):
+        return Remote.UNKNOWN, Lsn(0)
+    return Remote.STANDBY if read_only and not by_default else Remote.WRITABLE, position
+
+
+def _ends_with_shutdown(instance: Instance, timeline: int, end: Lsn) -> bool:
+    """Returns whether the last record before that position is a shutdown checkpoint."""
+    for length in _CHECKPOINT_LENGTHS:
+        with suppress(ServerError):
+            lines = waldump.dump(instance, timeline, Lsn(end - length), instance.after(_WITHIN), until=end).lines
+            if records := [line for line in lines if line.startswith("rmgr:")]:
+                return "desc: CHECKPOINT_SHUTDOWN" in records[-1]
+    return False
+
+
+def own_superuser(runner: LongCommands, _command: Command) -> Document:
+    """Gives the superuser the password of this member's file, in a cluster that `pgctl setup` made from another server.
+
+    Until its promotion such a cluster has that server's roles, and its agents log in over the socket without a password.
+    """
+    instance = runner.server.configured()
+    if not renewal.has_ca(runner.own.read()) or not instance.options.use_unix_socket:
+        return {"changed": False}
+    if runner.services.published_state.last_view.server.phase is not Phase.PRIMARY:
+        raise RequestRefused(f"{runner.services.name} is not the primary")
+    deadline = instance.after(_WITHIN)
+    with suppress(ServerError), connection.local(instance, "promotion", deadline, host="localhost"):
+        return {"changed": False}
+    with connection.local(instance, "promotion", deadline) as conn:
+        roles.create_superuser(conn, instance.section.superuser, deadline)
+    return {"changed": True}

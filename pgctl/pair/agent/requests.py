@@ -1,0 +1,154 @@
+"""Answers the partner's reports, and the requests of the commands. A request writes the record, and cycles do the rest."""
+
+import logging
+from collections.abc import Callable, Mapping
+
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.dcs.store import Applied
+from pgctl.ha.types.view import View
+from pgctl.model import health, partner
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import pair as pair_setting
+from pgctl.model.values.pair import Pair
+from pgctl.pair import readiness
+from pgctl.pair.agent import link, remote_primary
+from pgctl.pair.rules import protocol, reports
+from pgctl.primitives.errors import RequestRefused
+from pgctl.primitives.units import Seconds
+
+log = logging.getLogger(__name__)
+
+_REPORT_WITHIN = 3.0
+_REQUEST_WITHIN = 60.0
+_STORE_WITHIN = Seconds(5.0)
+
+
+def validate_report(change: ChangeRequest) -> AcceptedCommand:
+    body = body_of(change, required=True)
+    report = partner.read_report(body)
+    pair = change.snapshot.view.settings.pair
+    if report is None:
+        raise Refused(400, "the body is not the report of a cluster")
+    if pair is None or pair.id != report.pair_id:
+        raise Refused(409, f"{change.snapshot.scope} is not paired with {report.cluster}")
+    return accepted(change, body, _REPORT_WITHIN)
+
+
+def answer_report(runner: LongCommands, command: Command) -> Document:
+    """Notes the other member's report, and answers with this one's."""
+    _require_login(command)
+    services = runner.services
+    view = services.published_state.last_view
+    report = partner.read_report(command.body)
+    pair = view.settings.pair
+    if report is None or pair is None or pair.id != report.pair_id:
+        raise RequestRefused("the pair has ended")
+    link.hear(services, pair, reports.own_report(view, pair, services.published_state.read().scope), report)
+    own = link.report_now(services, view, pair)
+    link.change_contact(services, pair, lambda contact: contact._replace(own=own))
+    link.note_repositories(services, view, report)
+    return partner.write_report(own)
+
+
+def _require_login(command: Command) -> None:
+    """A report can stop the primary, and brings settings that run programs."""
+    if not command.may_name_programs:
+        raise RequestRefused("the clusters of a pair need restapi.authentication")
+
+
+def validate_request(change: ChangeRequest) -> AcceptedCommand:
+    body = body_of(change, required=True)
+    if body.get("action") not in tuple(_ACTIONS):
+        raise Refused(400, f"action should be one of {', '.join(_ACTIONS)}")
+    return accepted(change, body, _REQUEST_WITHIN)
+
+
+def answer_request(runner: LongCommands, command: Command) -> Document:
+    """Raises PgctlError."""
+    _require_login(command)
+    return _ACTIONS[str(command.body["action"])](runner, command)
+
+
+def _admit(runner: LongCommands, command: Command) -> Document:
+    """Makes a new cluster the partner of this one, and answers with what it needs to follow. It may ask again."""
+    cluster = runner.services.store.read(budget=_STORE_WITHIN)
+    try:
+        asked = pair_setting.read(command.body.get("pair"))
+    except ValueError as error:
+        raise RequestRefused(f"pair {error}") from error
+    pair = cluster.settings.pair
+    if pair is None or pair.id != asked.id:
+        if (why := readiness.why_no_new_partner(cluster)) is not None:
+            raise RequestRefused(why)
+        if asked.partner == cluster.scope:
+            raise RequestRefused(f"the primary cluster is called {cluster.scope} too", hint="Name this one with --cluster.")
+        if same := readiness.common_names(asked.members, (member.name for member in health.with_silent(cluster))):
+            raise RequestRefused(f"{cluster.scope} has a member {same[0]} too", hint="Name this one with --name.")
+        pair = Pair(asked.id, asked.partner, first=True, members=asked.members)
+        _store(runner, cluster, pair, command)
+    report = reports.own_report(runner.services.published_state.last_view, pair, cluster.scope)
+    return partner.write_report(report._replace(settings=cluster.config))
+
+
+def _switch(runner: LongCommands, command: Command) -> Document:
+    """Requests a planned switch, if both clusters are ready for it."""
+    view, cluster, pair = _as_leader(runner)
+    if not pair.is_primary:
+        raise RequestRefused(f"{cluster.scope} is the standby cluster")
+    contact = runner.services.published_state.contact
+    own = link.report_now(runner.services, view, pair)
+    seen = partner.link_of(contact._replace(own=own), runner.clock.now())
+    if (why := readiness.switch_obstacle(pair, seen)) is not None:
+        raise RequestRefused(why)
+    _store(runner, cluster, protocol.requested_switch(pair, view.me), command)
+    return {"term": pair.term.number + 1, "requests": pair.requests + 1}
+
+
+def _promote(runner: LongCommands, command: Command) -> Document:
+    """Promotes this cluster without its partner's consent."""
+    view, cluster, pair = _as_leader(runner, in_pause=True)
+    promoted = protocol.forced(view, pair)
+    if promoted != pair:
+        if cluster.settings.pause:
+            raise RequestRefused(f"{cluster.scope} is in maintenance mode", hint="Use `pgctl resume` first.")
+        if not view.server.queried:
+            raise RequestRefused(f"the server of {view.me} does not run", hint="`pgctl explain` says why.")
+        _store(runner, cluster, promoted, command)
+    log.warning("an operator lets this cluster accept writes without %s  by=%s", pair.partner, command.requested_by)
+    link.change_contact(runner.services, pair, lambda contact: contact._replace(vouched_at=runner.clock.now()))
+    runner.services.wakeup.set()
+    return {"term": promoted.term.number}
+
+
+def _as_leader(runner: LongCommands, *, in_pause: bool = False) -> tuple[View, Cluster, Pair]:
+    """Reads the DCS. In maintenance mode there may be no leader, and then any member will do `in_pause`."""
+    view = runner.services.published_state.last_view
+    cluster = runner.services.store.read(budget=_STORE_WITHIN)
+    pair = cluster.settings.pair
+    if pair is None:
+        raise RequestRefused(f"{cluster.scope} has no partner")
+    if cluster.leader_name != view.me and not (in_pause and cluster.settings.pause):
+        raise RequestRefused(f"{view.me} is not the leader of {cluster.scope}", hint="Try again.")
+    return view, cluster, pair
+
+
+def _store(runner: LongCommands, cluster: Cluster, pair: Pair, command: Command) -> None:
+    if cluster.config is None:
+        raise RequestRefused(f"the DCS has no settings of {cluster.scope}", hint="Try again once its leader has run.")
+    document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
+    written = runner.services.store.write_config(document, expect=cluster.revision("config"), budget=_STORE_WITHIN)
+    if not isinstance(written, Applied):
+        raise RequestRefused("the settings were changed at this moment", hint="Try again.")
+    log.info("stored the record of the pair  term=%d step=%s by=%s", pair.term.number, pair.step, command.requested_by)
+    runner.services.wakeup.set()
+
+
+_ACTIONS: Mapping[str, Callable[[LongCommands, Command], Document]] = {
+    "admit": _admit,
+    "switch": _switch,
+    "promote": _promote,
+    "examine": remote_primary.examine,
+    "own-superuser": remote_primary.own_superuser,
+}

@@ -1,0 +1,86 @@
+"""Whether a cluster can get a partner, and whether a pair could switch now. Pure."""
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl.model import health, partner
+from pgctl.model.cluster import Cluster
+from pgctl.model.partner import Lag, Link
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+from pgctl.model.values.pair import Pair
+from pgctl.primitives.units import show_seconds
+
+SILENT_AFTER = 6.0
+"""Seconds without an answer after which the link counts as broken: two exchanges have failed by then."""
+MOST_LAG = 5.0
+"""Seconds of replay that a planned switch accepts. Writes would wait for them."""
+
+
+class Remote(StrEnum):
+    """What became of a remote primary that is no partner, as the standby leader finds it."""
+
+    WRITABLE = "writable"
+    STANDBY = "standby"
+    STOPPED = "stopped"  # its host refuses connections
+    UNKNOWN = "unknown"
+
+
+class Examination(NamedTuple):
+    """`has_all_wal`: the last record that the standby leader has replayed is the remote primary's shutdown checkpoint."""
+
+    remote: str = Remote.UNKNOWN
+    has_all_wal: bool = False
+
+
+def link_in(answers: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Link | None:
+    """Returns the link as the leader shows it, or without a leader the one that was used last. Others have old ones."""
+    links = []
+    for answer in answers:
+        link = partner.read_link(json_values.fields(answer.body.get("pgctl")).get("pair"))
+        if link is not None and link.own.pair_id == pair.id and leader in (None, answer.name):
+            links.append(link)
+    return min(links, key=lambda link: (link.partner is None, link.silent_for), default=None)
+
+
+def is_broken(link: Link) -> bool:
+    return link.silent_for > SILENT_AFTER or (link.partner is None and bool(link.failure))
+
+
+def lag_of(link: Link) -> Lag | None:
+    """Returns the lag as the primary cluster has last measured it."""
+    return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag
+
+
+def switch_obstacle(pair: Pair, link: Link | None) -> str | None:
+    """Returns why a planned switch would be refused now, or None."""
+    if link is None or link.partner is None or is_broken(link):
+        return f"{pair.partner} does not answer"
+    if obstacle := link.own.obstacle or link.partner.obstacle:
+        return obstacle
+    if link.own.term != link.partner.term:
+        return "a change of roles is under way"
+    if same := common_names(link.own.members, link.partner.members):
+        return f"both clusters have a member {same[0]}"
+    lag = lag_of(link)
+    if lag is None:
+        return "the lag of the standby cluster is not known yet"
+    return f"the standby cluster is {show_seconds(lag.seconds)} behind" if lag.seconds > MOST_LAG else None
+
+
+def common_names(ours: Iterable[str], theirs: Iterable[str]) -> list[str]:
+    """Returns the names that both clusters use. PostgreSQL would take the other site's member for a synchronous standby."""
+    known = {name.lower() for name in theirs}
+    return sorted(name for name in ours if name.lower() in known)
+
+
+def why_no_new_partner(cluster: Cluster) -> str | None:
+    """Returns why this cluster cannot get a standby cluster now, or None."""
+    if cluster.settings.pair is not None:
+        return f"{cluster.scope} is paired with {cluster.settings.pair.partner} already; `pgctl unpair` ends that"
+    if cluster.settings.standby_cluster is not None:
+        return f"{cluster.scope} is a standby cluster itself"
+    if cluster.upgrade.open:
+        return f"a major upgrade of {cluster.scope} is under way"
+    return None if health.is_leading(cluster.leader_member) else f"{cluster.scope} has no primary"

@@ -1,0 +1,1 @@
+"""What the agents of a pair decide. Pure."""

@@ -1,0 +1,112 @@
+"""What this member reports to the partner, and what it makes of the reports that it gets. Pure."""
+
+from pgctl.ha import superseded
+from pgctl.ha.replication import divergence
+from pgctl.ha.types.view import View
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Role, State
+from pgctl.model.partner import Contact, Report
+from pgctl.model.server import Phase
+from pgctl.model.values import pair as pair_setting
+from pgctl.model.values.pair import Address, Pair, Step
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.units import Instant
+
+_LEADER_COUNTS_FOR = 2.0
+"""Seconds for which the report of the partner's leader is not replaced by that of another member."""
+
+
+def own_report(view: View, pair: Pair, scope: str) -> Report:
+    """Returns what this member says of its cluster, without the lag."""
+    cluster = view.last_read or Cluster(scope)
+    server = view.server
+    cleared_at = superseded.cleared_at(view)
+    is_cleared = superseded.is_cleared(view) and not superseded.is_superseded(view)
+    kept_from = next((slot.restart_lsn for slot in server.slots if slot.name == pair_setting.SLOT), None)
+    return Report(
+        pair.id,
+        scope,
+        view.me,
+        pair.term,
+        reads_dcs=view.cluster is not None and view.cluster.config is not None,
+        leader=cluster.leader_name or "",
+        members={each.name: Address(each.api_url or "", each.conn_url or "") for each in health.with_silent(cluster)},
+        running=sum(member.state == State.RUNNING for member in cluster.members),
+        proxy=view.settings.proxy or Proxy(),
+        accepts_writes=server.phase is Phase.PRIMARY,
+        streams=server.replication_state == "streaming",
+        is_fenced=_is_fenced(view),
+        cleared_ago=view.since(cleared_at) if is_cleared else None,
+        obstacle=obstacle(view, pair) or "",
+        requests=pair.requests,
+        withdrawn=pair.failure,
+        version=server.version,
+        timeline=server.timeline or 0,
+        received=server.lsn or Lsn(0),
+        replayed=server.replay_lsn or server.lsn or Lsn(0),
+        last_commit=server.replay_timestamp or "",
+        kept_from=kept_from or Lsn(0),
+        repositories=tuple(state.configuration for state in cluster.backup),
+        settings=cluster.config if view.leads and pair.is_primary else None,
+    )
+
+
+def _is_fenced(view: View) -> bool:
+    server = view.server
+    is_standby = server.phase is Phase.STANDBY or (server.standby_signal and not divergence.was_primary(server.control))
+    may_open = view.running is not None and view.running.job.makes_writable
+    if not superseded.is_superseded(view) or may_open or (server.running and not is_standby):
+        return False
+    if view.cluster is None:
+        return view.last_read is not None and view.last_read.leader_name == view.me
+    leader = view.cluster.leader_member
+    return not view.another_leads or (leader is not None and leader.role not in (Role.PRIMARY, Role.PROMOTED))
+
+
+def obstacle(view: View, pair: Pair) -> str | None:
+    """Returns why this cluster could not take part in a planned switch now. Only its leader can say that it could."""
+    cluster = view.cluster
+    if cluster is None:
+        return f"{view.me} cannot read its DCS"
+    if not view.leads:
+        return f"the leader of {cluster.scope} does not answer" if cluster.leader else f"{cluster.scope} has no leader"
+    if view.settings.pause:
+        return f"{cluster.scope} is in maintenance mode"
+    if pair.step is not Step.SETTLED:
+        return "a change of roles is under way"
+    if view.running is not None or cluster.upgrade.open:
+        return f"{view.me} is busy with another operation"
+    if pair.is_primary:
+        return None if view.server.phase is Phase.PRIMARY else f"{view.me} does not accept writes"
+    if view.server.replication_state != "streaming":
+        return f"{view.me} receives no WAL from {pair.partner}"
+    if view.server.apply_delay or view.server.replay_paused:
+        return f"the replay on {view.me} is delayed or paused"
+    errors = (error for error in cluster.backup.first.member_errors if error.partition(": ")[0] == view.me)
+    return next((f"backups would fail on {error}" for error in errors), None)
+
+
+def after_partner(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
+    """Returns the contact after a member of the partner was heard.
+
+    It vouches for this cluster if the term that its DCS has now is no higher than the one here.
+    """
+    if contact.highest is None or report.term.number > contact.highest.number:
+        contact = contact._replace(highest=report.term, highest_at=now)
+    is_latest = contact.highest is not None and report.term.number == contact.highest.number
+    if report.reads_dcs and is_latest and pair.is_named_by(max(report.term, pair.term)):
+        contact = contact._replace(vouched_at=now)
+    last = contact.report
+    has_leader = last is not None and last.leads and now - (contact.heard_at or 0) < _LEADER_COUNTS_FOR
+    if has_leader and last is not None and not report.leads and report.member != last.member:
+        return contact
+    return contact._replace(report=report, heard_at=now, asked_since=None, failure="")
+
+
+def after_member(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
+    """Returns the contact after a member of this cluster was heard. Its evidence counts here too, with its age."""
+    if report.cleared_ago is None or report.term != pair.term:
+        return contact
+    return contact._replace(vouched_at=Instant(max(contact.vouched_at or 0, now - report.cleared_ago)))

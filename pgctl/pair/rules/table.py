@@ -1,0 +1,123 @@
+"""The rules that a pair adds. `protocol` says why they are safe."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from pgctl.ha import superseded
+from pgctl.ha.actions import reconcile, standby_cluster
+from pgctl.ha.facts import server
+from pgctl.ha.rules.tables import Extension
+from pgctl.ha.types.effects import StartJob, WriteConfig
+from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.rule import Plan, fact, rule
+from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model import settings
+from pgctl.model.server import Phase
+from pgctl.model.server_config import StopMode
+from pgctl.model.values.pair import Step
+from pgctl.pair.rules import following, protocol
+from pgctl.primitives.units import Instant
+
+_AGAIN_AFTER = 1.0
+"""Seconds in which other rules have their turn after a write that did not change `/config`."""
+_WHILE_CHANGING = 0.1
+"""Seconds between two cycles while clients wait for the next primary."""
+
+
+class Write(NamedTuple):
+    """The settings that this cycle is to write, and the last attempt. A DCS that refuses them must not delay a failover."""
+
+    document: Mapping[str, object] | None = None
+    revision: int = 0
+    at: Instant | None = None
+
+
+def observe_write(view: View) -> Write:
+    if view.settings.pair is None or not was_read(view):
+        return Write()
+    last = view.recall(Write)
+    revision = view.cluster.revision("config")
+    was_tried = last.at is not None and last.revision == revision
+    just_tried = was_tried and (last.document is not None or view.since(last.at) < _AGAIN_AFTER)
+    must_stop_first = superseded.is_superseded(view) and view.server.phase is Phase.PRIMARY and view.running is None
+    if just_tried or must_stop_first:
+        return last._replace(document=None)
+    document = following.wanted(replace(view, memory=view.memory.put(protocol.observe(view))))
+    return Write() if document is None else Write(document, revision, view.now)
+
+
+@fact("the record of the pair, or a setting that follows it, has to change", "there is nothing to store about a partner")
+def pair_outdated(view: ReadView) -> bool:
+    return view.recall(Write).document is not None
+
+
+def store_pair(view: ReadView) -> Plan:
+    document = view.recall(Write).document or {}
+    pair = settings.read(document)[0].pair
+    reason = "" if pair is None else ", ".join(filter(None, (f"term {pair.term.number}", pair.step, pair.failure)))
+    return Plan((WriteConfig(document, view.cluster.revision("config")),), wake_in=0.0, reason=reason)
+
+
+@fact("this member is asked to hand over to the standby cluster", "no switch to a standby cluster is asked of this member")
+def asked_to_switch(view: ReadView) -> bool:
+    pair = view.settings.pair
+    return pair is not None and pair.step is Step.STOPPING and protocol.why_withdraw(view, pair) is None
+
+
+def stop_for_partner(view: ReadView) -> Plan:
+    """Stops the primary as for a switchover: the checkpoint comes first, and the partner's leader gets all WAL."""
+    pair = view.settings.pair
+    assert pair is not None
+    stop = Stop(
+        mode=StopMode.FAST,
+        checkpoint=True,
+        handover=True,
+        optional=True,
+        candidate=pair.leader,
+        timeout=view.settings.stop_timeout,
+    )
+    return Plan((*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop)), reason=f"for {pair.partner}")
+
+
+@fact("this standby cluster is about to become the primary cluster", "this cluster is not about to replace its partner")
+def about_to_take_over(view: ReadView) -> bool:
+    pair = view.settings.pair
+    if pair is None or not pair.is_named_by(superseded.latest_term(view, pair)):
+        return False
+    return not pair.is_primary or view.since(view.recall(protocol.Progress).since) < 2 * view.settings.ttl
+
+
+def await_partner(view: ReadView) -> Plan:
+    return replace(standby_cluster.keep(view), wake_in=_WHILE_CHANGING)
+
+
+@fact("the data here may have commits that the promoted partner lacks", "no emergency promotion has left the data behind")
+def left_behind(view: ReadView) -> bool:
+    return superseded.keeps_own_wal(view)
+
+
+EXTENSION = Extension(
+    guards=(rule("job.50", "the record of the pair has to change: store it", [pair_outdated], store_pair),),
+    rules=(
+        rule(
+            "lame.45",
+            "the data has commits that the promoted partner lacks: set it aside, and clone the partner's primary",
+            [server.diverged, left_behind],
+            standby_cluster.clone_remote,
+        ),
+        rule(
+            "lead.72",
+            "a switch to the standby cluster is requested: shut the primary down to hand over",
+            [asked_to_switch],
+            stop_for_partner,
+        ),
+        rule(
+            "standby_lead.82",
+            "this cluster is about to take over: wait for the partner to stop, and for its last WAL",
+            [about_to_take_over],
+            await_partner,
+        ),
+    ),
+    observers=(protocol.observe, observe_write),
+)

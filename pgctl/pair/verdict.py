@@ -1,0 +1,192 @@
+"""What this feature adds to the verdict on a cluster: its partner, and whether a standby cluster gets WAL. Pure."""
+
+from collections.abc import Callable, Iterable, Iterator
+from datetime import UTC, datetime
+
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Role
+from pgctl.model.partner import Link, Report
+from pgctl.model.values import json_values
+from pgctl.model.values.pair import Pair, Step
+from pgctl.pair import readiness
+from pgctl.primitives.units import show_bytes, show_seconds, show_span
+from pgctl.verdict.checks import Check, Extension, Impact, stored
+from pgctl.verdict.reading import Fact, Reading, Severity
+
+_FAR_BEHIND = 60.0
+"""Seconds of lag that need a person."""
+_PROMOTE = "pgctl promote-cluster"
+
+
+def link_of(reading: Reading, pair: Pair) -> Link | None:
+    return readiness.link_in(reading.answers, pair, reading.cluster.leader_name if reading.cluster else None)
+
+
+def _paired(find: Callable[[Reading, Pair, Link], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+    """Wraps a check so that it runs only if a member has said how it reaches the partner."""
+
+    def run(reading: Reading) -> Iterable[Fact]:
+        pair = reading.known.settings.pair if reading.known else None
+        link = link_of(reading, pair) if pair else None
+        return find(reading, pair, link) if pair and link else ()
+
+    return run
+
+
+def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    """Reports a cluster that accepts no writes until it hears of its partner, and names the way out."""
+    if link.own.accepts_writes or not readiness.is_broken(link):
+        return
+    evidence = link.failure or "no answer in time"
+    look = f"restore the link, and it continues by itself. Or run `pgctl status` at {pair.partner}: only if that accepts no"
+    remedy = f"{look} writes, and will not, run `{_PROMOTE}` here"
+    if pair.step is Step.HANDED_OVER:
+        yield Fact(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
+    elif pair.step is Step.TAKING_OVER and not pair.term.forced:
+        problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
+        yield Fact(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
+    elif pair.is_primary and link.own.cleared_ago is None:
+        problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
+        yield Fact(problem, evidence, remedy)
+
+
+def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    if not readiness.is_broken(link):
+        return
+    check = f"check the hosts of {pair.partner} and the network between the sites"
+    lost = "If it is permanently lost: `pgctl unpair`" if pair.is_primary else f"If that site is lost: `{_PROMOTE}`"
+    yield Fact(
+        f"no member of {pair.partner} has answered for {show_span(link.silent_for)}",
+        link.failure or "no answer in time",
+        f"{check}. {lost}",
+        follows=(("pair-waits", ""),),
+    )
+
+
+def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    """Reports a standby cluster that answers and does not keep up. It reports a missing stream itself."""
+    if link.partner is None or readiness.is_broken(link):
+        return
+    name = pair.partner if pair.is_primary else reading.scope
+    lag = readiness.lag_of(link)
+    where = f"`pgctl status` at {name} says why"
+    if pair.is_primary and link.own.accepts_writes and not link.partner.streams:
+        yield Fact(f"the standby cluster {name} receives no WAL", link.partner.obstacle, where)
+    elif lag is not None and lag.seconds > _FAR_BEHIND:
+        evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
+        remedy = "check the bandwidth between the sites, and the disk of its leader"
+        problem = f"the standby cluster {name} is {show_span(lag.seconds)} behind"
+        yield Fact(problem, evidence, remedy, follows=(("remote-primary", ""),))
+
+
+def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    for name in readiness.common_names(link.own.members, pair.members):
+        remedy = "on one of the two hosts run `pgctl leave`, and join again with --name"
+        yield Fact(f"{pair.partner} has a member {name} too", "PostgreSQL knows standbys by their names", remedy, name)
+
+
+def _other_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    here = link.own.proxy
+    if pair.leader and (bool(here.hosts), here.pooler) != (bool(pair.proxy.hosts), pair.proxy.pooler):
+        remedy = "run `pgctl setup` at both sites with the same choice of --proxy and --pooler"
+        yield Fact(f"{pair.partner} does not have the same proxies as {reading.scope}", "their settings differ", remedy)
+
+
+def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+    """Reports a standby cluster whose leader does not stream, with or without a partner."""
+    remote = cluster.settings.standby_cluster
+    leader = cluster.leader_member
+    if remote is None or not (remote.host or remote.port) or leader is None or leader.role != Role.STANDBY_LEADER:
+        return
+    if health.is_leading(leader) and not (health.is_streaming(leader) or leader.tags.nostream or leader.delayed_by):
+        yield Fact(
+            f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
+            f"its leader {leader.name} does not stream",
+            f"`{reading.command('explain', leader.name)}` says why",
+            leader.name,
+            follows=(("pair-waits", ""), ("pair-link", "")),
+        )
+
+
+# --- the lines of `pgctl status` --------------------------------------------------------------------------------------
+
+
+def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    cluster = reading.known
+    pair = cluster.settings.pair if cluster else None
+    if cluster is None or pair is None:
+        return
+    link = link_of(reading, pair)
+    yield "Standby cluster" if pair.is_primary else "Follows", _partner_line(pair, link)
+    if link is not None and (link.own.accepts_writes or not pair.is_primary):
+        yield "At risk", at_risk(reading.scope, pair, link)
+    if left_behind := _left_behind(cluster, pair):
+        yield "Left behind", left_behind
+
+
+def _partner_line(pair: Pair, link: Link | None) -> str:
+    if link is None:
+        return f"{pair.partner}; the leader has not said how that is"
+    if link.partner is None or readiness.is_broken(link):
+        return f"{pair.partner}, which has not answered for {show_span(link.silent_for)}"
+    state = f"{pair.partner}, {link.partner.running} of {len(link.partner.members)} members"
+    if (lag := readiness.lag_of(link)) is not None:
+        state += f", {show_seconds(lag.seconds)} behind" if pair.is_primary else f", {show_seconds(lag.seconds)} ahead"
+    obstacle = readiness.switch_obstacle(pair, link)
+    return f"{state}; {'ready for a switchover' if obstacle is None else f'no switchover now: {obstacle}'}"
+
+
+def at_risk(scope: str, pair: Pair, link: Link) -> str:
+    """Says what the loss of the primary cluster's site would cost now."""
+    site = f"the site of {scope if pair.is_primary else pair.partner}"
+    lag = readiness.lag_of(link)
+    if not pair.is_primary and (readiness.is_broken(link) or lag is None or not link.own.streams):
+        return f"losing {site} would lose what it has committed since {_last_commit(link.own)}"
+    if lag is None:
+        return f"unknown, because {pair.partner} has reported no position"
+    if not lag.missing_size:
+        return f"losing {site} would lose only the commits that are on their way"
+    amount = f"{show_seconds(lag.missing_seconds)} of commits ({show_bytes(lag.missing_size)} of WAL)"
+    return f"losing {site} would lose {'up to ' if readiness.is_broken(link) else ''}{amount}"
+
+
+def _last_commit(report: Report) -> str:
+    at = json_values.timestamp(report.last_commit or None)[0]
+    return "the last WAL arrived" if at is None else f"{at.astimezone(UTC):%b %d %H:%M:%S} UTC"
+
+
+def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
+    """Says what the members have set aside since the partner's emergency promotion. The one with the most is named."""
+    if pair.is_primary or not pair.term.forced:
+        return None
+    since = datetime.fromtimestamp(pair.term.since, UTC)
+    losses = [
+        (event.lost.commits or 0, event.lost.size, str(event.lost), event.member)
+        for event in cluster.journal.events
+        if event.what == "reinitialize" and event.lost is not None and (json_values.timestamp(event.at)[0] or since) > since
+    ]
+    if not losses:
+        return None
+    *_, amount, member = max(losses)
+    took_over = f"which took over on {since:%b %d %H:%M} UTC"
+    return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
+
+
+_LOST_WITH_SITE = "What is committed meanwhile is lost with the primary's site."
+_ERROR = Severity.ERROR
+_WARNING = Severity.WARNING
+
+CHECKS = (
+    Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _paired(_waiting_for_partner), Impact.PROBLEM,
+          after="store-alarm"),
+    Check("pair-link", _ERROR, _LOST_WITH_SITE, _paired(_broken_link), Impact.RISK, after="standby"),
+    Check("remote-primary", _ERROR, _LOST_WITH_SITE, stored(_remote_primary), Impact.RISK, after="standby"),
+    Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _paired(_standby_cluster), Impact.RISK, after="standby"),
+    Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.", _paired(_common_names),
+          Impact.RISK, after="standby"),
+    Check("pair-proxies", _WARNING, "Applications that connect through the proxies cannot follow a switch.",
+          _paired(_other_proxies), after="open-api"),
+)  # fmt: skip
+
+EXTENSION = Extension(CHECKS, _lines)
