@@ -12,16 +12,18 @@ from pgctl.verdict.checks import Check, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
 _UNCHECKED_FOR = 3600.0
-_TAKE_ONE = "take a backup: pgctl backup now {scope}{second}"
+_TAKE_ONE = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
-    "repository": "fix the repository; new keys are given by `pgctl backup enable{second}`. To check it: {listing}",
-    "archiving": "fix the repository, and archiving resumes; the server's log says why it fails: {listing}",
-    "backup": "fix that, then: pgctl backup now {scope}{second}",
-    "restore_test": "take a new backup, and test it: pgctl backup now {scope}{second} --full && "
-    "pgctl backup verify {scope}{second}",
-    "overdue": "the agents' logs say what it waits for; a restore test needs a standby that streams. Its state: {listing}",
+    "repository": "fix the repository, and check it with `{listing}`. To set new keys, run `pgctl backup enable{second}`",
+    "archiving": "fix the repository, and archiving resumes. The server's log says why it fails. Check it with `{listing}`",
+    "backup": "fix the cause, and then run `pgctl backup now {scope}{second}`",
+    "restore_test": "take a new backup with `pgctl backup now {scope}{second} --full`, and test it with "
+    "`pgctl backup verify {scope}{second}`",
+    "overdue": "run `{listing}`, and read in the agents' logs what it waits for. A restore test needs a streaming standby",
 }
-_CATCHES_UP = "the primary is not affected, and the repository catches up by itself once it answers. To check it: {listing}"
+_CATCHES_UP = (
+    "check the repository with `{listing}`. It catches up by itself once it answers, and the primary is not affected"
+)
 
 
 def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -49,7 +51,7 @@ def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
 def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool | None) -> str:
     show = reading.command("query", "-r", "leader", "-c", "SHOW archive_command")
     if archiver_fails:
-        return f"fix archive_command. To show it: {show}"
+        return f"fix archive_command. To see it, run `{show}`"
     backup = f"make a base backup: {_base_backup(cluster, reading)}"
     return backup if archiver_fails is False else f"make sure that archive_command works (`{show}` shows it). Then {backup}"
 
@@ -67,15 +69,19 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         state = cluster.backup.of(ordinal)
         for gap in state.gaps:
             evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
-            remedy = f"it ends with {repository.RETENTIONS[ordinal]}. What can be restored: {listing}"
+            remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
             yield Fact(ordinal.about(gap), evidence, remedy)
         for name, _, why in (each.partition(": ") for each in state.member_errors):
-            remedy = "fix that on its host, or it archives no WAL as the leader"
+            remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
             yield Fact(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
         unchecked = reading.now.timestamp() - state.checked_at
         if repository.in_use(cluster.settings, ordinal) and state.checked_at and unchecked > _UNCHECKED_FOR:
             text = ordinal.about("the leader does not check the repository")
-            yield Fact(text, f"not for {show_seconds(unchecked)}", "update its agent: only pgctl's takes backups")
+            yield Fact(
+                text,
+                f"the last check was {show_seconds(unchecked)} ago",
+                "update the leader's agent, because only pgctl's agent takes backups",
+            )
 
 
 def _base_backup(cluster: Cluster, reading: Reading) -> str:

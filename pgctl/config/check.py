@@ -172,8 +172,9 @@ def _out_of_place(reader: Reader) -> None:
     for name in reader.section("bootstrap"):
         if name in dynamic:
             reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
-    for name, why in postgresql_section.errors(reader.section("postgresql"), local=True, settings=dynamic):
-        reader.report(f"postgresql.{name}", why, error=why.startswith("must"))
+    section = reader.section("postgresql")
+    for name, why in postgresql_section.errors(section, local=True, settings=dynamic):
+        reader.report(f"postgresql.{name}", why, error=postgresql_section.has_wrong_shape(name, section[name]))
     for sentence in settings.errors(settings.plain_numbers(reader.section("bootstrap.dcs"))):
         reader.report("bootstrap.dcs", sentence, error=False)
 

@@ -6,14 +6,18 @@ from pgctl.model.cluster import Cluster
 def find_cause(cluster: Cluster | None, name: str) -> str:
     """For an agent that is unreachable. Not a restart: one that runs may be unable to start again."""
     if kubectl := _kubectl(cluster):
-        return f"`{kubectl} describe pod {name}` and `{kubectl} logs {name}` say why"
-    return "on its host: `systemctl start pgctl-agent`. If it runs or fails, `pgctl doctor` there and its journal say why"
+        return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
+    return (
+        f"run `systemctl start pgctl-agent` on the host of {name}. If that does not help, run `pgctl doctor` and "
+        "`journalctl -u pgctl-agent` there"
+    )
 
 
 def log(cluster: Cluster, name: str) -> str:
-    """Where the agent's log is, as the subject of a sentence."""
+    """Returns the agent's log and how to read it, as the object of a sentence."""
     kubectl = _kubectl(cluster)
-    return f"`{kubectl} logs {name}`" if kubectl else "on its host, `journalctl -u pgctl-agent`"
+    command = f"`{kubectl} logs {name}`" if kubectl else f"`journalctl -u pgctl-agent` on the host of {name}"
+    return f"the agent's log ({command})"
 
 
 def start(cluster: Cluster, names: str = "") -> str:

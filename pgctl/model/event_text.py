@@ -68,8 +68,8 @@ WORDINGS: Mapping[str, Wording] = {
     "demotion": _stop("The primary"),
     "unfulfilled": Wording(
         (
-            "The request to make {target} the leader was not carried out. Reason: {why}.",
-            "The request for another leader was not carried out. Reason: {why}.",
+            "The request to make {target} the leader was not carried out, because {why}.",
+            "The request for another leader was not carried out, because {why}.",
             "The request for another leader was not carried out.",
         ),
         by_rule={"lame.90 paused.15": "The switchover was cancelled so that no data would be lost. Reason: {why}."},
@@ -114,7 +114,7 @@ WORDINGS: Mapping[str, Wording] = {
     "recover": Wording(
         ("The data of {member} was recovered from the archive.",),
         "The data of {member} could not be recovered",
-        {"backup.40 lead.82 restored.30": "The data of {member} was recovered from the archive {why}."},
+        {"backup.40 lead.82 restored.30": "The data of {member} was restored from a backup and recovered {why}."},
     ),
     "upgrade": Wording(
         ("The cluster moved {why}, with {target} as the primary.", "The cluster moved to another major version."),

@@ -188,4 +188,5 @@ def _at_once(case: _Case) -> Iterator[Rejection]:
     if case.plain_sync and not request.candidate and not listed:
         yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case), "no standby is synchronous")
     if not case.others:
-        yield Rejection(412, f"{impossible}: cluster does not have members except leader", _leader_is(case))
+        text = f"{impossible}: cluster does not have members except leader"
+        yield Rejection(412, text, _leader_is(case), "the cluster has no other member")

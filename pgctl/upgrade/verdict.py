@@ -14,11 +14,11 @@ def _agents(reading: Reading) -> Iterator[Fact]:
         if (release := outdated.agent(answer)).outdated:
             found.setdefault(release, []).append(answer.name)
     for release, names in found.items():
-        first = "" if release.installed else "install this release on every host, then "
+        upgrade = reading.command("upgrade")
         yield Fact(
             f"the agent of {', '.join(sorted(names))} still runs {release}",
-            "an update of the package restarts no agent",
-            first + reading.command("upgrade"),
+            "updating the package does not restart the agent",
+            upgrade if release.installed else f"install this release on every host, and then run `{upgrade}`",
         )
 
 
@@ -38,7 +38,7 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Update", f"{fact.problem}: {fact.remedy}"
 
 
-_CANNOT_LOAD = "It may fail to load the new libraries: a standby then cannot reconnect to its primary."
+_CANNOT_LOAD = "It may fail to load the new libraries, and a standby then cannot reconnect to its primary."
 EXTENSION = Extension(
     (
         Check(

@@ -90,7 +90,7 @@ def _store(reading: Reading) -> Iterator[Fact]:
 
 def _failsafe(reading: Reading) -> Iterator[Fact]:
     if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe]):
-        remedy = "restart no member, agent or host until the DCS is back"
+        remedy = "do not restart any server, agent or host until the DCS is back"
         yield Fact(
             "the primary continues in failsafe mode, and needs every member", f"reported by {', '.join(names)}", remedy
         )
@@ -100,7 +100,10 @@ def _etcd_members(reading: Reading) -> Iterator[Fact]:
     for vote in reading.votes:
         if vote.problem:
             gone = reading.command("forget", vote.name)
-            remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is permanently lost: {gone}"
+            remedy = (
+                f"on the host of {vote.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk is full. "
+                f"If the host is permanently lost, run `{gone}`"
+            )
             yield Fact(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
 
 
@@ -108,24 +111,27 @@ def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
     """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
     have = {vote.name for vote in reading.votes}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
-    print_line = "run what this prints: pgctl token new"
+    print_line = "run `pgctl token new` here, and the line that it prints on"
     if len(have) == 1 and others:
-        yield Fact("etcd has only one member", f"without etcd: {', '.join(others)}", f"on each of these hosts, {print_line}")
+        yield Fact("etcd has only one member", f"etcd does not run on {', '.join(others)}", f"{print_line} each of them")
     if len(have) == 2:
         evidence = "a quorum is more than half of the members, so both have to answer"
-        where = others[0] if others else "a third host, however small, with --witness"
-        yield Fact("etcd has two members, which is as fragile as one", evidence, f"on {where}, {print_line}")
+        where = others[0] if others else "a third host. A small one is enough, if you add --witness"
+        yield Fact("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
     if largest(reading.votes) > _MUCH_ETCD:
-        evidence = f"its database has {show_bytes(largest(reading.votes))}, and may have {show_bytes(_MOST_ETCD)}"
+        evidence = (
+            f"its database has {show_bytes(largest(reading.votes))}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
+        )
         remedy = (
-            "one host after another: etcdctl defrag, with --endpoints, --cacert, --cert and --key as in /etc/pgctl/etcd.conf"
+            "run `etcdctl defrag` on one host after another. "
+            "Take the values for --endpoints, --cacert, --cert and --key from /etc/pgctl/etcd.conf"
         )
         yield Fact("etcd is nearly full", evidence, remedy)
 
 
 _START_ETCD = (
-    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, "
-    "on one that is left: pgctl reset-votes --dry-run"
+    "run `systemctl restart pgctl-etcd` on the hosts, because more than half of etcd's members must run. "
+    "If too many hosts are permanently lost, run `pgctl reset-votes --dry-run` on one that is left"
 )
 _NO_QUORUM = "Without a quorum etcd stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
@@ -140,9 +146,10 @@ CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
           _store, _PROBLEM),
     Check("failsafe", _WARNING, "The primary stops accepting writes when one member does not answer it.", _failsafe, _RISK),
-    Check("store-alarm", _ERROR, "No standby can be promoted, and no setting changed.", stored(cluster.alarms), _PROBLEM),
+    Check("store-alarm", _ERROR, "No standby can be promoted, and no setting can be changed.",
+          stored(cluster.alarms), _PROBLEM),
     Check("split-brain", _ERROR, "What clients write to one of them will be lost.", members.primaries, _PROBLEM),
-    Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader), _PROBLEM),
+    Check("leader", _ERROR, "Writes fail now, or may fail soon.", stored(cluster.leader), _PROBLEM),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),
@@ -162,8 +169,8 @@ CHECKS = (
     Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
     Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK),
-    Check("disk", _WARNING, "What the server writes there fails.", soundness.volumes, _RISK),
-    Check("limit", _WARNING, "A standby may be shut out, and a clone would fail.", soundness.limits, _RISK),
+    Check("disk", _WARNING, "Once it is full, the server cannot write there.", soundness.volumes, _RISK),
+    Check("limit", _WARNING, "A standby may be unable to stream, and a clone may fail.", soundness.limits, _RISK),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots), _RISK),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
@@ -181,11 +188,12 @@ CHECKS = (
           promotion.collations, _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
-    Check("unlogged", _WARNING, "No standby has their rows.", promotion.unlogged_tables),
+    Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.", promotion.unlogged_tables),
     Check("scheduled-switchover", _WARNING, "It is refused when it is due, and the primary stays where it is.",
           stored(scheduled.obstacles)),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
-    Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
+    Check("open-api", _WARNING, "Anyone who reaches the API can restart servers and delete data.",
+          stored(cluster.open_apis)),
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
     Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),

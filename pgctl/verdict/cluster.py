@@ -77,18 +77,19 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs."""
     if (fallback := upgrade_status.lost_primary(cluster)) is not None:
         return fallback
+    explain = reading.command("explain", "-v")
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
     if able := reading.outcome(cluster).candidates:
-        return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
+        return f"wait for {' or '.join(able)} to take over. If that does not happen, `{explain}` says why"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
     complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
     back = f"{agent_advice.start(cluster, complete)}, which loses nothing"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
     if not names:
-        return f"no member could be promoted: {back}. {reading.command('explain', '-v')} says what each one waits for"
+        return f"{back}. No other member can be promoted, and `{explain}` says why"
     command = reading.command("failover", "--candidate", names[0])
     loss = forecast.of_switchover(cluster, FailoverRequest(None, names[0]), reading.statuses, "failover").loss
     return f"{back}. Or promote {names[0]} now with `{command}`. {loss}"
@@ -99,8 +100,8 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     member, logs = cluster.member(name), agent_advice.log(cluster, name)
     if member is None:
         if name in reading.by_name and reading.by_name[name].body:
-            return f"{logs} says why the DCS cannot be reached from there"
-        lost = f". If the host is permanently lost: `{reading.command('forget', name)}`"
+            return f"read in {logs} why it cannot reach the DCS"
+        lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
     if member.failed_start is not None:
         return restarts.remedy(cluster, member.failed_start)
@@ -108,17 +109,17 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return job.hint
     is_waiting = member.state == State.RUNNING and not health.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
-        return "nothing here: it follows the next leader by itself"
+        return f"nothing is needed on {name}, which will follow the next leader by itself"
     if is_waiting and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
-        return f"an update has replaced the binaries that its server runs: `{reading.command('restart', name)}`"
+        return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if _cause(cluster, reading, name):
-        return f"fix what the message names; {name} keeps trying by itself"
+        return f"fix the cause that the message names. {name} keeps trying by itself"
     if name == cluster.leader_name or member.problems:
-        return f"{logs} and the server's log have the details"
+        return f"look for the cause in the server's log and in {logs}"
     if not health.is_streaming(member):
-        return f"its agent knows no message of the server about it; {logs} and the server's log have the details"
+        return f"look for the cause in the server's log and in {logs}. The agent has found no message about it"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
-    return f"check its network (write_lag) and its disk (flush_lag): `{sending}`"
+    return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{sending}`"
 
 
 def _serves(status: PeerStatus) -> bool:
@@ -146,18 +147,18 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
     if not name:
         return "no member holds the leader key in the DCS"
     answer = reading.by_name.get(name)
-    gone = "its key in the DCS has expired: its agent has not reported for a ttl" + _kept_slot(cluster, name)
+    gone = "its agent has not reported to the DCS for longer than the ttl" + _kept_slot(cluster, name)
     if answer is None or not answer.body:
         unheard = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
         return gone if name in health.silent(cluster) else unheard
-    says = f"its agent answers: {answer.role or 'no role'}, {answer.state or 'no state'}"
-    return f"{gone}; {says}" if name in health.silent(cluster) else says
+    says = f"its agent reports the role {answer.role or 'unknown'} and the state {answer.state or 'unknown'}"
+    return f"{gone}, but {says}" if name in health.silent(cluster) else says
 
 
 def _kept_slot(cluster: Cluster, name: str) -> str:
     if slot_name(name) not in cluster.status.retain_slots:
         return ""
-    return f"; its slot is kept for {show_seconds(cluster.settings.member_slots_ttl)} after that"
+    return f" (its slot is kept for {show_seconds(cluster.settings.member_slots_ttl)} after that)"
 
 
 def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -185,7 +186,9 @@ def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             continue
         if name in reported or not reading.statuses[name].body:
             continue
-        yield Fact(f"{name} could not be promoted", f"{name} {blocker.text}.", reading.command("explain", name), name)
+        yield Fact(
+            f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.command("explain", name), name
+        )
 
 
 def paused(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -208,13 +211,16 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             owner, remedy = f"the member {of_member[name]}", reading.command("explain", of_member[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
-            remedy = f"start pgctl-agent on its host, or, if it is permanently lost: {reading.command('forget', name)}"
+            remedy = (
+                f"start pgctl-agent on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
+            )
         elif name in cluster.settings.slots:
             owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")
         elif cluster.upgrade.keeps(name):
             owner = f"the rollback to PostgreSQL {cluster.upgrade.former}"
             remedy = (
-                f"look into the server log of {cluster.upgrade.keeper}; or end it: {reading.command('upgrade', '--finish')}"
+                f"look for the cause in the server log of {cluster.upgrade.keeper}, "
+                f"or give up the rollback with `{reading.command('upgrade', '--finish')}`"
             )
         else:
             owner = "another program"
@@ -237,12 +243,14 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
 
 def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     for fault in settings.errors(settings.plain_numbers(cluster.config or {})):
-        yield Fact(fault, "`pgctl show-config` has it", reading.command("edit-config"))
+        yield Fact(
+            fault, "it is in the cluster's settings, which `pgctl show-config` prints", reading.command("edit-config")
+        )
 
 
 def open_apis(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the members' own warnings. Currently their only warning is about an API without access control."""
     for member in cluster.members:
         for warning in member.warnings:
-            remedy = f"in its configuration file, then: {reading.command('reload', member.name)}"
-            yield Fact(f"{member.name}: {warning}", "its agent says so", remedy, member.name)
+            remedy = f"change that in its configuration file, and then run `{reading.command('reload', member.name)}`"
+            yield Fact(f"{member.name}: {warning}", "its agent reports this", remedy, member.name)

@@ -73,8 +73,9 @@ def primaries(reading: Reading) -> Iterator[Fact]:
         others = " and ".join(name for name in names if name != reading.last_leader)
         yield Fact(
             f"{' and '.join(names)} accept writes at once",
-            f"each of their agents answers: primary, running; the leader is {reading.last_leader or 'unknown'}",
-            f"keep clients away from {others}, and save what they wrote there. Its agent demotes it, unless paused",
+            f"each of their agents reports a running primary, and the leader is {reading.last_leader or 'unknown'}",
+            f"keep clients away from {others}, and save what they wrote there. "
+            "Its agent stops that primary, unless the cluster is in maintenance mode",
         )
 
 
@@ -94,7 +95,7 @@ def clocks(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"the clock of {name} is {show_seconds(abs(seconds - usual))} {word}",
                 f"compared with {', '.join(other for other in ahead if abs(ahead[other] - usual) <= APART)}",
-                "there: timedatectl set-ntp true",
+                "run `timedatectl set-ntp true` on that host",
                 name if name in reading.by_name else "",
             )
 
@@ -117,7 +118,7 @@ def replay(reading: Reading) -> Iterator[Fact]:
             f"{answer.name} has {show_bytes(behind)} of WAL that it has not replayed",
             ("replay is paused" if paused else "replay is slow, or waits for a query there")
             + (f"; its data is from {last:%Y-%m-%d %H:%M:%S} UTC" if last else ""),
-            remedy if paused else f"end what it waits for, if anything; the oldest queries there: {remedy}",
+            remedy if paused else f"if a query holds up replay, end it. To list the oldest ones, run `{remedy}`",
             answer.name,
         )
 
@@ -131,7 +132,7 @@ def disks(reading: Reading) -> Iterator[Fact]:
                 continue
             yield Fact(
                 f"{answer.name} has {show_bytes(free)} left for its {place}",
-                f"{free / total:.0%} of {show_bytes(total)}",
+                f"{free / total:.0%} of {show_bytes(total)} is free",
                 disk_fix(reading, answer.name, place),
                 answer.name,
                 Severity.ERROR if free / total <= NO_SPACE else None,
@@ -142,7 +143,8 @@ def disk_fix(reading: Reading, name: str, place: str) -> str:
     """Returns the fix, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
     what = reading.command("query", "-m", name, "-c", _HELD_BY_SLOTS if place == "pg_wal" else _SIZES)
     return (
-        f"make the file system larger, or free disk space on it; never delete files in pg_wal. To see what uses it: {what}"
+        "make the file system larger, or free disk space on it. Never delete files in pg_wal. "
+        f"To see what uses the space, run `{what}`"
     )
 
 
@@ -151,11 +153,11 @@ def archiving(reading: Reading) -> Iterator[Fact]:
         if failure := json_values.text(own_fields(answer).get("archive_failure")):
             shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
             cause = quotes.show(quotes.of(answer, Subject.ARCHIVE), reading.now)
-            where = "" if cause else "; the server's log has its output"
+            where = "" if cause else ". The server's log has its output"
             yield Fact(
                 f"{answer.name} does not archive its WAL",
                 f"the archiver's last attempt failed, on {failure}",
-                f"fix what makes archive_command fail, and archiving resumes{where}. To show it: {shown}",
+                f"fix what makes archive_command fail, and archiving resumes{where}. To see the command, run `{shown}`",
                 answer.name,
                 cause=cause,
             )
@@ -166,7 +168,8 @@ def alerts(reading: Reading) -> Iterator[Fact]:
         published = json_values.fields(own_fields(answer).get("alerts"))
         for key, what in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
             if failure := json_values.text(published.get(key)):
-                remedy = f"correct the setting `notify`, or the way to its host, then: {reading.command('notify', '--test')}"
+                test = reading.command("notify", "--test")
+                remedy = f"correct the setting `notify`, or make sure that the receiver can be reached. Then run `{test}`"
                 yield Fact(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
 
 
@@ -206,5 +209,5 @@ def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str])
             found.setdefault(text, []).append(answer.name)
     if len(found) > 1:
         evidence = "; ".join(f"{text} on {', '.join(names)}" for text, names in sorted(found.items()))
-        remedy = f"install the newest everywhere, then {reading.command('upgrade')}"
+        remedy = f"install the newest version on every host, and then run `{reading.command('upgrade')}`"
         yield Fact(f"the {what} have different versions", evidence, remedy)

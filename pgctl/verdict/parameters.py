@@ -19,7 +19,9 @@ def beyond_memory(reading: Reading) -> Iterator[Fact]:
         for each in memory_limits.too_large(parameters, json_values.integer(own.get("memory")) or 0):
             if f"parameters.{each.name.lower()}" not in json_values.texts(own.get("overrides")):
                 remedy = reading.command("edit-config", "-p", f"{each.name}=SIZE")
-                yield Fact(f"{answer.name} cannot hold {each.name} = {each.value}", each.reason, remedy, answer.name)
+                yield Fact(
+                    f"{answer.name} has too little memory for {each.name} = {each.value}", each.reason, remedy, answer.name
+                )
 
 
 def differing(reading: Reading) -> Iterator[Fact]:
@@ -35,7 +37,7 @@ def differing(reading: Reading) -> Iterator[Fact]:
             hidden = re.search(_MAY_HOLD_SECRETS, name) is not None
             source = next(member for member, found in servers.items() if found.get(name, ("", False))[1])
             remedy = reading.command("edit-config", "-p", f"{name}={'VALUE' if hidden else values[source]}")
-            yield Fact(f"the members differ in {name}", _grouped(values, hidden), f"set it for all: {remedy}")
+            yield Fact(f"the members differ in {name}", _grouped(values, hidden), f"set it for all members with `{remedy}`")
 
 
 def _grouped(values: Mapping[str, str], hidden: bool) -> str:

@@ -21,8 +21,10 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
         cure = reading.command("query", "-r", "leader", "-d", database, "-c", sql)
         yield Fact(
             f'a failover can lose rows of the subscription "{name}" in the database "{database}"',
-            "it does not wait for a standby before it confirms them to its publisher",
-            cure if synchronous else f"{reading.command('edit-config', '-s', 'synchronous_mode=on')}; then: {cure}",
+            "the subscription confirms rows to its publisher before a standby has them",
+            cure
+            if synchronous
+            else f"run `{reading.command('edit-config', '-s', 'synchronous_mode=on')}`, and then `{cure}`",
         )
 
 
@@ -40,8 +42,8 @@ def sole_copy(reading: Reading) -> str | None:
 def unlogged_tables(reading: Reading) -> Iterator[Fact]:
     leader = reading.by_name.get(reading.last_leader)
     if leader is not None and (tables := inspection.of(leader).unlogged_tables):
-        remedy = "for each whose rows matter: ALTER TABLE name SET LOGGED"
-        yield Fact("a switchover or failover empties unlogged tables", f"such as {', '.join(tables)}", remedy)
+        remedy = "run `ALTER TABLE name SET LOGGED` for each table whose rows matter"
+        yield Fact("a switchover or failover empties unlogged tables", f"they include {', '.join(tables)}", remedy)
 
 
 def collations(reading: Reading) -> Iterator[Fact]:
@@ -50,7 +52,8 @@ def collations(reading: Reading) -> Iterator[Fact]:
         published = answer.hazard == Hazard.COLLATION and "has found another collation version than the last leader's"
         if differs := hazards.other_collation(answer, leader) or published:
             remedy = (
-                "give its host the leader's version of the C library or ICU, and restart its server. Or, to move to its "
-                "version: switch over with --allow-hazard, then REINDEX every database before clients write"
+                "install the leader's version of the C library or ICU on its host, and restart its server. To move the "
+                "cluster to its version instead, switch over with --allow-hazard, and REINDEX every database before "
+                "clients write"
             )
             yield Fact(f"{answer.name} may sort text differently", f"{answer.name} {differs}", remedy, answer.name)

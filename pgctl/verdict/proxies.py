@@ -41,9 +41,9 @@ def unreached(reading: Reading) -> Iterator[Fact]:
         if status.state and hazards.no_proxy_reaches(cluster, status, reading.by_name.get(reading.last_leader)):
             if name in proxy.hosts:
                 evidence = f"{addresses.join(proxy.hosts[name], MEMBER_PORT)} accepts no connection"
-                remedy = f"on its host: {STATUS}. Between the hosts port {MEMBER_PORT} must be open"
+                remedy = f"run `{STATUS}` on its host, and make sure that port {MEMBER_PORT} is open between the hosts"
             else:
-                evidence, remedy = f"proxy.hosts has {', '.join(proxy.hosts)}", "on its host: pgctl setup --proxy"
+                evidence, remedy = f"proxy.hosts has {', '.join(proxy.hosts)}", "run `pgctl setup --proxy` on its host"
             yield Fact(f"no proxy reaches the server of {name}", evidence, remedy, name)
 
 
@@ -58,4 +58,4 @@ def entries(reading: Reading) -> Iterator[Fact]:
         host = hosts.get(address, "")
         if not host or (host in reading.statuses and reading.statuses[host].state):
             problem = f"{addresses.join(address, port)} does not lead to the primary"
-            yield Fact(problem, f"probed by {', '.join(names)}", f"on {host or 'each host'}: {STATUS}", host)
+            yield Fact(problem, f"probed by {', '.join(names)}", f"run `{STATUS}` on {host or 'each host'}", host)

@@ -35,13 +35,13 @@ def fix(login: Refusal, member: str, reading: Reading, to_renew: str = "") -> st
     if login.expired:
         sql = f"ALTER ROLE {sql_names.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)
-    correct = f"correct the password in the configuration file of {member}, then: {reading.command('reload', member)}"
+    correct = f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
     return f"{correct}. Or {to_renew or renewal(login.role)}"
 
 
 def renewal(role: str) -> str:
     """Returns how a role gets a new password."""
-    return f"on the leader, in psql: \\password {sql_names.quoted(role)}"
+    return f"set the role's password with `\\password {sql_names.quoted(role)}` in psql on the leader"
 
 
 def _missing_line(login: Refusal, reading: Reading) -> str:
@@ -50,8 +50,9 @@ def _missing_line(login: Refusal, reading: Reading) -> str:
     role = login.role if re.fullmatch(r"\w+", login.role) else sql_names.quoted(login.role)
     line = f"host {kind} {role} {_address(login.message)} scram-sha-256"
     stored = reading.cluster is not None and "pg_hba" in reading.cluster.settings.postgresql
-    place = reading.command("edit-config") if stored else f"in its configuration file, then: {reading.command('reload')}"
-    return f"begin postgresql.pg_hba with the line `{line}`: {place}"
+    in_file = f"in its configuration file, and then run `{reading.command('reload')}`"
+    place = f"by running `{reading.command('edit-config')}`" if stored else in_file
+    return f"begin postgresql.pg_hba with the line `{line}`, {place}"
 
 
 def _address(refusal: str) -> str:
@@ -66,22 +67,23 @@ def _address(refusal: str) -> str:
 
 def _too_many_connections(login: Refusal, reading: Reading) -> str:
     who = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
-    return f"end unneeded sessions, or raise max_connections. To list them: {who}"
+    return f"end unneeded sessions, or raise max_connections. To list them, run `{who}`"
 
 
 def _not_ready(login: Refusal, reading: Reading) -> str:
-    return f"wait a moment, then: {reading.command('doctor')}"
+    return f"wait a moment, and run `{reading.command('doctor')}` again"
 
 
 def _unknown_name(login: Refusal, reading: Reading) -> str:
-    return f"correct the name there, or create it on the leader, in psql: CREATE ROLE {sql_names.quoted(login.role)} LOGIN"
+    create = f"CREATE ROLE {sql_names.quoted(login.role)} LOGIN"
+    return f"correct the role's name in the agent's configuration file, or run `{create}` on the leader"
 
 
 def _no_free_sender(login: Refusal, reading: Reading) -> str:
     who = reading.command(
         "query", "-r", "leader", "-c", "SELECT pid, application_name, client_addr FROM pg_stat_replication"
     )
-    return f"end unneeded replication connections, or raise max_wal_senders. To list them: {who}"
+    return f"end unneeded replication connections, or raise max_wal_senders. To list them, run `{who}`"
 
 
 def _lacks_attribute(login: Refusal, reading: Reading) -> str:

@@ -35,5 +35,5 @@ def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     if rejections := failover_checks.against_scheduled(cluster, reading.now, answers):
         reasons = "; ".join(each.own_text or each.text for each in rejections)
         evidence = " ".join(filter(None, (f"There is {_scheduled(reading)}.", *(each.hint for each in rejections))))
-        remedy = f"fix that before the switchover is due, or cancel it: {reading.command('flush', 'switchover')}"
+        remedy = f"fix that before the switchover is due, or cancel it with `{reading.command('flush', 'switchover')}`"
         yield Fact(f"the scheduled switchover would fail now: {reasons}", evidence, remedy)

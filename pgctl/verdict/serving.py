@@ -13,9 +13,9 @@ SOON, VERY_SOON = 12 * 3600.0, 3600.0
 """Seconds until a disk is full that cause a warning, and an error."""
 
 _FIXES: dict[str, str] = {
-    Cause.DISK: "on its host, check the storage: journalctl -k, and iostat -x 1",
-    Cause.POSTMASTER: "on its host, see what the postmaster waits for, such as a pipe for its log: ps -o pid,stat,wchan,cmd",
-    Cause.SESSIONS: "fix what the error names, a file or a parameter; the server's log has the details",
+    Cause.DISK: "check the storage of its host with `journalctl -k` and `iostat -x 1`",
+    Cause.POSTMASTER: "see with `ps -o pid,stat,wchan,cmd` on its host what the postmaster waits for, such as a pipe",
+    Cause.SESSIONS: "fix the file or parameter that the error names. The server's log has the details",
 }
 
 
@@ -31,7 +31,7 @@ def probes(reading: Reading) -> Iterator[Fact]:
                 answer.name,
             )
         elif busy := json_values.text(probe.get("busy")):
-            fix = "if it is overloaded, end idle or blocking sessions, or use a pooler; the agent leaves a busy server alone"
+            fix = "if it is overloaded, end idle or blocking sessions, or use a pooler. The agent leaves a busy server alone"
             yield Fact(f"{answer.name} opened no new session at the last probe", busy, fix, answer.name, Severity.WARNING)
 
 
@@ -41,7 +41,7 @@ def wraparound(reading: Reading) -> Iterator[Fact]:
         if answer.primary and found.age >= serving.OLD:
             yield Fact(
                 f"{answer.name} {'refuses writes to prevent' if found.stopped else 'approaches'} {found.ids} wraparound",
-                f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used; {found.cause}",
+                f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used, and {found.cause}",
                 _wraparound_fix(reading, answer.name, found),
                 answer.name,
                 Severity.ERROR if found.age >= serving.CRITICAL else None,
@@ -53,14 +53,15 @@ def _wraparound_fix(reading: Reading, member: str, found: Wraparound) -> str:
         return reading.command("query", "-m", member, *(("-d", database) if database else ()), "-c", sql)
 
     name = "'" + found.holder_name.replace("'", "''") + "'"
+    process = found.holder_name if found.holder_name.isdecimal() else name
     first: dict[str, str] = {
-        Holder.TRANSACTION: f"end it: {query(f'SELECT pg_terminate_backend({name})')}",
-        Holder.PREPARED: f"commit it, or: {query(f'ROLLBACK PREPARED {name}', found.holder_database)}",
-        Holder.SLOT: f"let its consumer catch up, or: {query(f'SELECT pg_drop_replication_slot({name})')}",
+        Holder.TRANSACTION: f"end that transaction with `{query(f'SELECT pg_terminate_backend({process})')}`",
+        Holder.PREPARED: f"commit that transaction, or run `{query(f'ROLLBACK PREPARED {name}', found.holder_database)}`",
+        Holder.SLOT: f"let its consumer catch up, or run `{query(f'SELECT pg_drop_replication_slot({name})')}`",
         Holder.STANDBY: "end the oldest transaction on that standby",
     }
     vacuum = query("VACUUM", found.database)  # FULL needs a transaction ID, and FREEZE does more than is needed
-    return f"{first[found.holder]}; then: {vacuum}" if found.holder in first else vacuum
+    return f"{first[found.holder]}. Then run `{vacuum}`" if found.holder in first else vacuum
 
 
 def filling_disks(reading: Reading) -> Iterator[Fact]:
@@ -73,7 +74,7 @@ def filling_disks(reading: Reading) -> Iterator[Fact]:
                 free = show_bytes(json_values.number(sizes.get("free")))
                 yield Fact(
                     f"the disk of {answer.name} for its {place} will be full in about {show_seconds(left)}",
-                    f"{free} are free, and that has shrunk for ten minutes or more",
+                    f"{free} are free, and the free space has been shrinking for ten minutes or more",
                     members.disk_fix(reading, answer.name, place),
                     answer.name,
                     Severity.ERROR if left < VERY_SOON else None,

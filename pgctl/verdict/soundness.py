@@ -34,8 +34,8 @@ def crashes(reading: Reading) -> Iterator[Fact]:
         said = quotes.of(answer, Subject.CRASH)
         if any(quote.times >= REPEATED_CRASHES for quote in said):
             remedy = (
-                "fix what the message names. Signal 9 is usually the kernel's, for lack of memory: on its host, journalctl "
-                "-k. For another signal, the server's log has the statement that ran"
+                "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
+                "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
             )
             cause, follows = quotes.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
             yield Fact(
@@ -69,7 +69,7 @@ def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
             "keep the data of every member. `pg_basebackup` of another one verifies all of its pages; if none is sound, "
             "restore a backup. After a repair, `SELECT pg_stat_reset()` in that database ends this finding"
         )
-    replace = f"check the disk of {name}, and replace its data: `{reading.command('reinit', name, '--from-leader')}`"
+    replace = f"check the disk of {name}, and replace its data with `{reading.command('reinit', name, '--from-leader')}`"
     if reading.last_leader in sound:
         return replace
     return f"`{reading.command('switchover', '--candidate', sound[0])}`. Then {replace}"
@@ -86,7 +86,7 @@ def obstacles(reading: Reading) -> Iterator[Fact]:
             what = f"a clone or rewind from {name}" if files[0].stops_clone else f"a rewind of {name}"
             evidence = "; ".join(f"{file.path}: {file.reason}" for file in files)
             listed = shlex.join(file.path for file in files)
-            remedy = f"on its host, move out of the data directory, or let the server's user read and write: {listed}"
+            remedy = f"move these files out of the data directory, or let the server's user read and write them: {listed}"
             yield Fact(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
 
 
@@ -95,21 +95,23 @@ def limits(reading: Reading) -> Iterator[Fact]:
         for limit in own.limits:
             if limit.holder and limit.used >= _NEARLY * limit.most:
                 problem = f"the slot {limit.holder} on {name} has nearly used up {limit.parameter}"
-                evidence = (
-                    f"it holds {show_bytes(limit.used)} of {show_bytes(limit.most)}; beyond that its standby needs a clone"
-                )
-                remedy = f"let its standby catch up, or: {reading.command('edit-config', '-p', f'{limit.parameter}=SIZE')}"
+                evidence = f"it holds {show_bytes(limit.used)}, and is lost beyond {show_bytes(limit.most)}"
+                raise_limit = reading.command("edit-config", "-p", f"{limit.parameter}=SIZE")
+                remedy = f"let its standby catch up, or raise the limit with `{raise_limit}`"
                 yield Fact(problem, evidence, remedy, name)
             elif limit.parameter in _NEEDED and limit.most - limit.used < _NEEDED[limit.parameter]:
                 problem = f"{name} uses {limit.used} of its {limit.most} {limit.parameter}"
-                evidence = f"a clone needs {_NEEDED[limit.parameter]}, and so may a standby that connects again"
+                evidence = (
+                    f"a clone needs {_NEEDED[limit.parameter]} of them, and a standby that reconnects may need as many"
+                )
                 yield Fact(problem, evidence, _limit_fix(reading, name, limit), name)
 
 
 def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
     who = reading.command("query", "-m", name, "-c", _WHO_USES[limit.parameter])
     more = reading.command("edit-config", "-p", f"{limit.parameter}={limit.most + 10}")
-    return f"free those that are not needed: `{who}`. Or `{more}`, then `{reading.command('restart', '--pending')}`"
+    restart = reading.command("restart", "--pending")
+    return f"list them with `{who}`, and free those that are not needed. Or raise the limit with `{more}` and `{restart}`"
 
 
 def volumes(reading: Reading) -> Iterator[Fact]:
@@ -132,7 +134,9 @@ def edits(reading: Reading) -> Iterator[Fact]:
             evidence = "; ".join(changes) or "its lines are in another order"
             problem = f"{edit.path} on {name} was changed by hand, and the agent will overwrite it"
             drop = reading.command("reload", name)
-            yield Fact(problem, evidence, f"to keep the change, {_keep(reading, name, edit)}. To undo it: `{drop}`", name)
+            yield Fact(
+                problem, evidence, f"to keep the change, {_keep(reading, name, edit)}. To undo it, run `{drop}`", name
+            )
 
 
 def _keep(reading: Reading, name: str, edit: Edit) -> str:
@@ -153,7 +157,7 @@ def virtual_address(reading: Reading) -> Iterator[Fact]:
     if proxy is not None and len(holders) > 1:
         yield Fact(
             f"{' and '.join(holders)} hold the virtual address {proxy.virtual_address} at once",
-            "it is on a network interface of each, so their keepalived do not hear each other",
+            "it is on a network interface of each, so keepalived on these hosts cannot reach each other",
             "let VRRP (IP protocol 112, by multicast) pass between the hosts. Where the network drops it, as in most "
             "clouds, use a load balancer in place of the virtual address",
             severity=Severity.ERROR,

@@ -39,7 +39,7 @@ def databases(reading: Reading) -> Iterator[Fact]:
     for failure, names in _by_target(reading, Trial.DATABASE):
         listed = ", ".join(names)
         remedy = (
-            f"on the host of {listed}, provide what the message names. A server finds a new locale only after "
+            f"on the host of {listed}, install what the message names. A server finds a new locale only after "
             f"`{reading.command('restart', *names)}`"
         )
         yield _local_fact(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
@@ -69,7 +69,9 @@ def logins(reading: Reading, *, trial: Trial) -> Iterator[Fact]:
             problem = f"{', '.join(sources)} cannot {what} each other"
         if failure.expired:
             problem = f"the password of {role} has expired, so {problem}"
-        evidence = f"tried as {role}: " + ", ".join(f"from {source} to {each.target}" for source, each in failed)
+        evidence = f"the login was tried as {role}, " + ", ".join(
+            f"from {source} to {each.target}" for source, each in failed
+        )
         remedy = _login_fix(reading, failure, name)
         follows = [("limit", target) for target in targets if failure.sqlstate == refusals.TOO_MANY_CONNECTIONS]
         yield Fact(
@@ -81,6 +83,6 @@ def _login_fix(reading: Reading, failure: Failure, member: str) -> str:
     if failure.hint:
         return failure.hint
     if not failure.sqlstate:
-        return f"fix what the message names; {member} must reach the server of {failure.target} at its connect_address"
+        return f"make sure that {member} can reach the server of {failure.target} at its connect_address"
     login = refusals.Refusal(failure.role, failure.message, failure.trial == Trial.REPLICATION, failure.expired)
     return refusals.fix(login, member, reading)

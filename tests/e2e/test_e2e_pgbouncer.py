@@ -77,7 +77,7 @@ def test_the_doctor_tries_the_login_at_the_pooler(cluster: Cluster, pooler: Pool
     row = finding(password="new", previous_password=pooler.password)
     assert row["problem"].endswith("accepts only the previous password of postgres")
     row = finding(password="wrong")
-    assert row["problem"] == f"the pooler 127.0.0.1:{pooler.port}/app does not let postgres in"
+    assert row["problem"] == f"the pooler 127.0.0.1:{pooler.port}/app refuses the login of postgres"
     assert "authentication failed" in row["evidence"] and "postgresql.authentication.pooler" in row["evidence"]
 
 

@@ -57,5 +57,5 @@ def check_harmful_settings(hosts):
     db2.sql("alter system set timezone = 'Asia/Tokyo'; select pg_reload_conf()")
     db2.run("pgctl edit-config --force -q -p work_mem=2000GB")
     findings = db1.attempt("pgctl doctor").stdout
-    assert "cannot hold work_mem" in findings
+    assert "too little memory for work_mem" in findings
     assert "differ in timezone" in findings

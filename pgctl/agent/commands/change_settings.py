@@ -8,6 +8,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.ha.types.view import ConfigRequest
 from pgctl.model import settings
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section, program_settings
 from pgctl.primitives.errors import ServerError
@@ -22,7 +23,7 @@ AskForRestart = Callable[[Mapping[str, object]], tuple[str, ...] | None]
 """Returns the parameters in a patch of that section that need a restart, or None if that is unknown. Raises ServerError."""
 
 _NEEDS_AN_ACCOUNT = (
-    f"can run programs, read files or open the server to others, and {schema.ASKS_NO_LOGIN}. "
+    f"can run programs, read files or open the server to others, and {ApiAnswer.ASKS_NO_LOGIN}. "
     "Set restapi.authentication, use `pgctl edit-config`, or send it from the member's own host"
 )
 

@@ -19,8 +19,8 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     )
     known = any(own_fields(answer).keys() & {"last_backup", "archive_failure"} for answer in reading.answers)
     if not (archives or known or repository.in_use(cluster.settings) or cluster.settings.standby_cluster):
-        remedy = "pgctl backup enable s3://BUCKET/PATH, or with a directory that all members mount"
-        yield Fact(f"{cluster.scope} has no backups", "its settings archive no WAL", remedy)
+        remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
+        yield Fact(f"{cluster.scope} has no backups", "its settings do not archive WAL", remedy)
 
 
 CHECKS = (

@@ -17,7 +17,7 @@ def _local(find: Callable[[LocalAgent, Reading], Iterable[Fact]]) -> Callable[[R
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
-    Check("login", _ERROR, "Its agent cannot ask its server, or the server cannot follow another one.",
+    Check("login", _ERROR, "The agent cannot query its server, or the server cannot follow another one.",
           _local(host.logins), after="archive"),
     Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.",
           _local(host.errors), after="archive"),

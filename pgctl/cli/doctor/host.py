@@ -17,7 +17,7 @@ def _faults(host: LocalAgent, reading: Reading, *, error: bool) -> Iterator[Fact
     for fault in host.faults:
         if fault.error is error and not any(warning in fault.message for warning in published):
             then = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
-            remedy = f"{fault.hint or 'Correct it there.'} Then: {then}"
+            remedy = f"{fault.hint or 'Correct the file.'} Then run `{then}`"
             yield Fact(f"{fault.place} {fault.message}", host.source, remedy, host.name)
 
 
@@ -29,7 +29,7 @@ def certificates(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for place, path, ends in host.certificates:
         yield from _ending(f"the certificate {path}", f"{place} in {host.source}", ends, host, reading)
     if host.server_certificate:
-        yield from _ending("the server's certificate", "ssl_cert_file, as in effect", host.server_certificate, host, reading)
+        yield from _ending("the server's certificate", "the server's ssl_cert_file", host.server_certificate, host, reading)
 
 
 def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Reading) -> Iterator[Fact]:
@@ -40,8 +40,8 @@ def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Re
     when = "has expired" if expired else f"expires in {left} {'day' if left == 1 else 'days'}"
     yield Fact(
         f"{what} {when}",
-        f"{place}; it ends at {ends:%Y-%m-%d %H:%M} UTC",
-        f"renew it, then: {reading.command('reload', host.name)}",
+        f"it is {place}, and is valid until {ends:%Y-%m-%d %H:%M} UTC",
+        f"renew it, and then run `{reading.command('reload', host.name)}`",
         host.name,
         Severity.ERROR if expired else None,
     )
@@ -54,7 +54,7 @@ def logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
 
 def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for login in host.pooler_logins:
-        yield _login(login, host, reading, "give the pooler the new one in its auth_file, and reload it")
+        yield _login(login, host, reading, "put the new password into the pooler's auth_file, and reload the pooler")
 
 
 def _login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: str) -> Fact:
@@ -68,5 +68,5 @@ def _login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: st
     )
     follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()  # the agent's own trials
     return Fact(
-        f"{login.server} does not let {login.role} in", f"{login.refusal}; {place}", remedy, host.name, follows=follows
+        f"{login.server} refuses the login of {login.role}", f"{login.refusal} ({place})", remedy, host.name, follows=follows
     )

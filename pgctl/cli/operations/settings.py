@@ -8,6 +8,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section
@@ -34,7 +35,7 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     result = member_operations.send_to_any(context, cluster, "PATCH", schema.CONFIG, patch)
     if result is None:
         return _write(context, cluster, patch, "no agent answered")
-    if schema.ASKS_NO_LOGIN in result.text:
+    if result.answer is ApiAnswer.ASKS_NO_LOGIN:
         return _write(context, cluster, patch, f"{result.member} has no restapi.authentication")
     if result.outcome is not RequestOutcome.DONE:
         raise PgctlError(f"{result.member} refused", detail=result.text)

@@ -47,11 +47,12 @@ _PLAIN = {
 _ALARMS = {
     "NOSPACE": Alarm(
         "etcd is full (NOSPACE) and refuses writes",
-        "with etcdctl: compact to the current revision, defrag each member in turn, then alarm disarm",
+        "run `etcdctl compact` with the current revision, then `etcdctl defrag` on each member in turn, "
+        "and then `etcdctl alarm disarm`",
     ),
     "CORRUPT": Alarm(
         "an etcd member has damaged data (CORRUPT), and etcd refuses writes",
-        "replace the member that etcdctl alarm list names, then: etcdctl alarm disarm",
+        "replace the member that `etcdctl alarm list` names, and then run `etcdctl alarm disarm`",
     ),
 }
 

@@ -181,6 +181,14 @@ def record(kind: Callable[..., R], value: object, **more: object) -> R:
     return kind(**known)
 
 
+def lacks_zone(value: object) -> bool:
+    """Returns whether the value is a time in ISO 8601 that names no time zone."""
+    try:
+        return isinstance(value, str) and datetime.fromisoformat(value.strip()).tzinfo is None
+    except ValueError:
+        return False
+
+
 def timestamp(value: object) -> tuple[datetime | None, str]:
     """An ISO 8601 time with its zone, or None and why it could not be read."""
     if value is None:

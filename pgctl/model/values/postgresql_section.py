@@ -225,6 +225,12 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     return (*result, *(() if local else unreadable_values(written)))  # `config.build` warns of those in a local file
 
 
+def has_wrong_shape(name: str, value: object) -> bool:
+    """Returns whether a key of the local file has a value that the agent cannot use at all, such as a list for a text."""
+    key = KEYS.get(name)
+    return key is not None and key.scope != "D" and shape_error(value, key.shape) is not None
+
+
 def _shape_of(value: object) -> str:
     if isinstance(value, Mapping):
         return "a mapping"

@@ -64,7 +64,7 @@ def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[
     )
     for port, goal in ports.items():
         if why := _failure(address, port, login, writes=port == WRITE_PORT, console=port == POOLER_PORT):
-            remedy = f"on {member or 'each host'}: {STATUS}. Between the hosts port {MEMBER_PORT} must be open"
+            remedy = f"run `{STATUS}` on {member or 'each host'}. Port {MEMBER_PORT} must be open between the hosts"
             yield Fact(f"{addresses.join(address, port)} does not lead to {goal}", why, remedy, member)
             return
 

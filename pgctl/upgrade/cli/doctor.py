@@ -14,7 +14,9 @@ def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports a rollback path that was requested with a live upgrade, and does not work."""
     plan = cluster.upgrade
     if plan.fault and plan.back_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
-        yield Fact(problem, "the plan of the upgrade says so", reading.command("upgrade", "--finish"), plan.keeper)
+        yield Fact(
+            problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
+        )
 
 
 def under_way(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -23,10 +25,11 @@ def under_way(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     if note is None:
         return
     if upgrade_status.lost_primary(cluster) is not None:
-        remedy = f"start {plan.first} again, or: {reading.command('upgrade', '--back')}"
+        remedy = f"start {plan.first} again, or roll back with `{reading.command('upgrade', '--back')}`"
         yield Fact(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.first, Severity.ERROR)
     else:
-        remedy = f"wait for its end, or: {reading.command('upgrade', '--cancel')}" if plan.revocable else "wait for its end"
+        cancel = f", or cancel it with `{reading.command('upgrade', '--cancel')}`" if plan.revocable else ""
+        remedy = f"wait until it has ended{cancel}"
         yield Fact(f"the change to PostgreSQL {plan.to} has not ended", note, remedy)
 
 

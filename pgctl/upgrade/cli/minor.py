@@ -161,18 +161,20 @@ def run(context: CommandContext, cluster: Cluster, installed: Installed, login: 
 
 def _restart(context: CommandContext, cluster: Cluster, member: Member, installed: Installed, login: Login) -> MemberResult:
     """Other binaries get a restart of their own before the agent's, for that one checks whether they can start."""
-    done = []
+    done: list[MemberResult] = []
     if member.name in (cluster.leader_name, *installed.servers):
         result = _restart_server(context, cluster, member)
         if result.outcome not in SUCCESSFUL or member.name not in agents.restartable(installed.agents):
             return result
-        done.append(result.text)
+        done.append(result)
     agent = installed.agents[member.name]
     if (refused := agents.request_restart(context, cluster, member, agent, login)) is not None:
         return refused
     if (missing := _await_all(context, cluster.scope, member, former=agent.running)) is not None:
         return MemberResult(member.name, RequestOutcome.FAILED, f"{missing}. On its host: journalctl -u pgctl-agent")
-    return MemberResult(member.name, RequestOutcome.DONE, "; ".join((*done, "its agent runs the installed release")))
+    text = "; ".join((*(each.text for each in done), "its agent runs the installed release"))
+    sentences = (*map(member_operations.describe, done), f"The agent on {member.name} runs the installed release now.")
+    return MemberResult(member.name, RequestOutcome.DONE, text, sentence=" ".join(sentences))
 
 
 def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -> MemberResult:
@@ -186,7 +188,8 @@ def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -
         return result
     if (missing := _await_all(context, cluster.scope, member)) is not None:
         return MemberResult(member.name, RequestOutcome.FAILED, f"restarted, but {missing}")
-    return MemberResult(member.name, RequestOutcome.DONE, "restarted, and streams again")
+    sentence = f"The server on {member.name} was restarted, and streams again."
+    return MemberResult(member.name, RequestOutcome.DONE, "restarted, and streams again", sentence=sentence)
 
 
 def _await_all(context: CommandContext, scope: str, member: Member, former: str | None = None) -> str | None:

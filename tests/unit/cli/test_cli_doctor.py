@@ -75,11 +75,11 @@ def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCl
     prod.put("failsafe", {name: prod.agent(name).url for name in "abc"})
     prod.store.delete("members/b", budget=5.0)
     row = found(prod)["standby b"]
-    assert "its agent has not reported" in row["evidence"] and "its agent answers: replica, running" in row["evidence"]
+    assert "its agent has not reported" in row["evidence"] and "replica and the state running" in row["evidence"]
     assert "journalctl -u pgctl-agent" in row["remedy"]
     prod.agent("b").answers["GET", "/patroni"] = (404, "")
     rows = found(prod)
-    assert rows["standby b"]["remedy"].startswith("on its host: `systemctl start pgctl-agent`.") and "agent b" not in rows
+    assert rows["standby b"]["remedy"].startswith("run `systemctl start pgctl-agent` on the") and "agent b" not in rows
 
 
 def test_without_a_leader(prod: FakeCluster) -> None:
@@ -226,10 +226,13 @@ def test_clocks_apart() -> None:
 @pytest.mark.parametrize(
     ("refusal", "remedy"),
     [
-        ('FATAL:  password authentication failed for user "rep"', "the configuration file of a, then: pgctl reload prod a"),
+        (
+            'FATAL:  password authentication failed for user "rep"',
+            "the configuration file of a, and run `pgctl reload prod a`",
+        ),
         (
             'FATAL:  no pg_hba.conf entry for replication connection from host "10.0.0.5", user "rep", no encryption',
-            "with the line `host replication rep 10.0.0.5/32 scram-sha-256`: in its configuration file",
+            "with the line `host replication rep 10.0.0.5/32 scram-sha-256`, in its configuration file",
         ),
         ("FATAL:  kein pg_hba.conf-Eintrag für Host »fe80::1%eth0«", "host replication rep fe80::1/128 scram-sha-256"),
         ('FATAL:  no pg_hba.conf entry for host "fe80::1%eth0"', "host replication rep fe80::1/128 scram-sha-256"),

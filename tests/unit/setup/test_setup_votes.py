@@ -61,7 +61,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
     ("found", "problems"),
     [
         (votes(1), []),
-        (votes(2), ["etcd has two members, which is as fragile as one"]),
+        (votes(2), ["etcd has only two members, so neither may fail"]),
         (votes(3), []),
         (votes(3, 1), ["etcd on db1 is unreachable"]),
         ((votes(1)[0]._replace(size=3 * 1024**3 // 2 + 1),), ["etcd is nearly full"]),
@@ -75,8 +75,8 @@ def test_doctor_names_what_makes_the_dcs_fragile(found, problems):
 @pytest.mark.parametrize(
     ("found", "remedy"),
     [
-        (votes(1), "on each of these hosts, run what this prints: pgctl token new"),
-        (votes(2), "on db3, run what this prints: pgctl token new"),
+        (votes(1), "run `pgctl token new` here, and the line that it prints on each of them"),
+        (votes(2), "run `pgctl token new` here, and the line that it prints on db3"),
         (votes(3), None),
     ],
 )

@@ -34,7 +34,7 @@ def test_a_standby_that_does_not_stream_is_shown_with_the_servers_message():
         "error: c does not stream",
         f"  {SINCE}, 31 times: FATAL: no sender",
         "  HINT: Raise it.",
-        "  do: fix what the message names; c keeps trying by itself",
+        "  do: fix the cause that the message names. c keeps trying by itself",
     )
     assert "31 times: FATAL: no sender" in alerts.trial("a", read(cluster, own={"c": {"quotes": [REFUSED]}})).text
 

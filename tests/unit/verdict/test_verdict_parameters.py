@@ -28,4 +28,4 @@ def test_what_one_member_has_by_itself_is_named_without_secrets():
     }
     facts = list(parameters.differing(Reading("prod", NOW, host=LocalAgent("", "prod", "db1", server_parameters=servers))))
     assert [fact.problem for fact in facts] == ["the members differ in archive_command", "the members differ in timezone"]
-    assert "s3cret" not in str(facts) and facts[1].remedy.endswith("edit-config prod -p timezone=Asia/Tokyo")
+    assert "s3cret" not in str(facts) and facts[1].remedy.endswith("edit-config prod -p timezone=Asia/Tokyo`")

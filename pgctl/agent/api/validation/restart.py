@@ -67,8 +67,8 @@ def _restart_pending(value: object, _: ChangeRequest) -> bool:
 
 def _restart_schedule(value: object, change: ChangeRequest) -> str:
     """A future time in ISO 8601, with its time zone."""
-    at, fault = json_values.timestamp(value)
-    if fault.endswith(json_values.NO_ZONE):
+    at, _ = json_values.timestamp(value)
+    if json_values.lacks_zone(value):
         raise Refused(400, "Timezone information is mandatory for the scheduled restart")
     if at is None:
         raise Refused(422, _UNCLEAR)

@@ -145,7 +145,7 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
     note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90s left; replication lag 2 MB."
     assert note in views.footer(cluster)[0]
     (found,) = doctor.under_way(cluster, Reading("prod", AT))
-    assert note in found.evidence and found.remedy.endswith("pgctl upgrade prod --cancel")
+    assert note in found.evidence and found.remedy.endswith("`pgctl upgrade prod --cancel`")
     assert not list(doctor.under_way(led_by("b"), Reading("prod", AT)))
 
 

@@ -1,0 +1,232 @@
+"""For each check a state of the cluster in which it finds something. `messages_page` shows what it finds there."""
+
+import json
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+from pgctl.config.reader import Problem
+from pgctl.config.sections import RestSection
+from pgctl.dcs.etcd3 import messages as etcd_messages
+from pgctl.model.backup import BackupState, RepositoryState, Run
+from pgctl.model.cluster import Cluster, Status
+from pgctl.model.events import Event, Journal, Reported
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import PendingParameter
+from pgctl.model.peer_status import AccessProblem
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest import schema
+from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
+from tests.unit.agent import site
+from tests.unit.agent.site import END, GB
+
+NOW = datetime(2030, 1, 31, 9, 30, tzinfo=UTC)
+NAMES = ("db1", "db2", "db3")
+HOSTS = {name: f"192.0.2.{place}" for place, name in enumerate(NAMES, 1)}
+
+
+def cluster(leader="db1", names=NAMES, **changes) -> Cluster:
+    return site.cluster(*names, leader=leader, **{"journal": Journal(), **changes})
+
+
+def read(stored=None, *, own=None, body=None, lost=(), **fields) -> Reading:
+    """All members answer, except the `lost` ones. `own` and `body` map a name to further fields of its answer."""
+    stored = stored or cluster()
+    answers = []
+    for member in stored.members:
+        answer = site.answer(member, stored, **(own or {}).get(member.name, {})) | (body or {}).get(member.name, {})
+        answer["pgctl"].pop("last_backup", None)
+        status = schema.read_status(member.name, "" if member.name in lost else json.dumps(answer))
+        answers.append(replace(status, problem="no answer within 3.0 s") if member.name in lost else status)
+    return Reading("prod", NOW, stored, answers=tuple(answers), **fields)
+
+
+def on(name, **own) -> Reading:
+    """A healthy cluster in which one member publishes these fields."""
+    return read(own={name: own})
+
+
+def member(name, **changes) -> Cluster:
+    return site.changed(cluster(), name, **changes)
+
+
+def answering(name, **changes) -> Reading:
+    reading = read()
+    return replace(
+        reading, answers=tuple(replace(each, **changes) if each.name == name else each for each in reading.answers)
+    )
+
+
+def host(**fields) -> Reading:
+    return read(host=LocalAgent("/etc/pgctl/pgctl.yaml", "prod", "db1", **fields))
+
+
+def etcd(*names, lost="", size=0) -> Reading:
+    members = (EtcdStatus(name, f"https://{HOSTS[name]}:2379", "timed out" * (name == lost), size=size) for name in names)
+    return read(votes=tuple(members))
+
+
+def without_dcs(**body) -> Reading:
+    error = StoreUnreachable("could not reach etcd", detail="192.0.2.1:2379: connection refused")
+    return replace(read(body={"db1": body}), cluster=None, last=cluster(), store_error=error, own_etcd=True)
+
+
+def trial(name, kind, target, message, **fields) -> Reading:
+    return on(name, failed_trials=[{"trial": kind, "target": target, "message": message, **fields}])
+
+
+def quote(subject, message, times=1):
+    return [{"subject": subject, "message": message, "first": NOW.timestamp() - 90, "last": NOW.timestamp(), "times": times}]
+
+
+def backups(**state) -> Reading:
+    settings = Settings(postgresql={"backup_repository": "s3://bucket/prod"})
+    return read(cluster(settings=settings, backup=BackupState(RepositoryState("s3://bucket/prod", **state))))
+
+
+def proxies(**probe) -> Reading:
+    stored = cluster(settings=Settings(proxy=Proxy(HOSTS)))
+    return read(stored, own={name: {"proxy": {"leader": "db1", **probe}} for name in NAMES})
+
+
+_BEHIND = Lsn(END - 2 * GB)
+_PAGE = [{"path": "base/5/16384", "block": 7}]
+_SUBSCRIPTION = {"db1": {"async_subscriptions": [{"database": "shop", "name": "orders"}]}}
+_NO_PASSWORD = 'FATAL: password authentication failed for user "replicator"'
+_PAUSED = Journal((Event("2030-01-31T09:00:00+00:00", "pause", by="alice@db1"),))
+_PENDING = (PendingParameter("max_connections", "100", "200"),)
+_HALF_A_MINUTE_AHEAD = f"{NOW + timedelta(seconds=30):%a, %d %b %Y %H:%M:%S} GMT"
+
+EXAMPLES: dict[str, tuple[Reading, ...]] = {
+    "store": (without_dcs(),),
+    "failsafe": (without_dcs(failsafe_mode_is_active=True),),
+    "store-alarm": (read(cluster(alarms=(etcd_messages._ALARMS["NOSPACE"],))),),
+    "split-brain": (read(body={"db2": {"role": "primary"}}),),
+    "leader": (
+        read(cluster(leader=None, names=NAMES[1:], journal=Journal(reported=Reported("db1")))),
+        read(member("db1", state="stopped"), body={"db1": {"state": "stopped"}}),
+    ),
+    "probe": (
+        on("db1", probe={"failure": "disk", "why": "its disk does not complete writes", "for_s": 12}),
+        on("db1", probe={"busy": "FATAL: sorry, too many clients already"}),
+    ),
+    "proxy": (proxies(unreached=["db3"]), proxies(dead=[HOSTS["db2"]])),
+    "virtual-address": (
+        read(
+            cluster(settings=Settings(proxy=Proxy(HOSTS, "192.0.2.50"))),
+            own={name: {"holds_address": True} for name in NAMES[:2]},
+        ),
+    ),
+    "crash": (on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),),
+    "checksum": (read(own={"db3": {"damaged_pages": _PAGE}, "db1": {"sound_pages": _PAGE}}),),
+    "wraparound": (
+        on("db1", wraparound={"xid_age": 1_200_000_000, "database": "shop", "holder": "transaction", "holder_name": "4711"}),
+    ),
+    "successor": (read(cluster(names=NAMES[:1])),),
+    "standby": (
+        read(cluster(names=NAMES[:2], status=Status(END, retain_slots=("db3",)))),
+        read(
+            member("db3", replication_state=None),
+            own={"db3": {"quotes": quote("server", "FATAL: could not connect to the primary server", 31)}},
+        ),
+        read(member("db3", receive_lsn=_BEHIND, replay_lsn=_BEHIND)),
+    ),
+    "agent": (
+        read(lost=("db3",)),
+        answering("db3", body={}, refused=True, problem="answered 401", access_problem=AccessProblem.PASSWORD),
+    ),
+    "replay": (read(member("db3", replay_lsn=_BEHIND)),),
+    "vote": (etcd(*NAMES, lost="db3"), etcd("db1"), etcd("db1", "db2"), etcd(*NAMES, size=1700 * 1024**2)),
+    "disk": (
+        on("db3", disk={"data": {"free": 40 * GB, "total": 500 * GB}}),
+        on("db3", volumes=[{"place": "log", "path": "/var/log/postgresql", "free": GB, "total": 50 * GB}]),
+    ),
+    "disk-filling": (on("db1", disk={"data": {"free": 90 * GB, "total": 500 * GB, "full_in_s": 4 * 3600}}),),
+    "limit": (
+        on("db1", limits=[{"parameter": "max_wal_senders", "used": 9, "most": 10}]),
+        on("db1", limits=[{"parameter": "max_slot_wal_keep_size", "used": 9 * GB, "most": 10 * GB, "holder": "db3"}]),
+    ),
+    "slot": (read(cluster(status=Status(END, {"feed": END - 20 * GB}))),),
+    "archive": (on("db1", archive_failure="000000030000000A00000001"),),
+    "backup": (
+        backups(last_attempt=Run("full", "db1", error="the repository is full")),
+        read(member("db1", archive_problems=("there is no base backup",))),
+    ),
+    "backup-risk": (backups(member_errors=("db3: pgbackrest is not installed",)),),
+    "no-backups": (read(),),
+    "login": (
+        host(
+            logins=(LoginProblem("postgresql.authentication.replication", "replicator", "the server of db2", _NO_PASSWORD),)
+        ),
+    ),
+    "configuration": (host(faults=(Problem("restapi.certfile", "cannot be read"),)),),
+    "certificate": (host(certificates=(Certificate("restapi.certfile", "/etc/pgctl/host.crt", NOW + timedelta(days=9)),)),),
+    "maintenance": (read(cluster(settings=Settings(pause=True), journal=_PAUSED)),),
+    "unfit": (read(body={"db3": {"watchdog_failed": True}}),),
+    "database": (trial("db3", "database", "shop", "FATAL: database locale is incompatible with operating system"),),
+    "library": (trial("db3", "library", "$libdir/postgis-3", "No such file or directory"),),
+    "replication-login": (trial("db3", "replication-login", "db2", _NO_PASSWORD, sqlstate="28P01", role="replicator"),),
+    "rewind-login": (trial("db1", "rewind-login", "db2", "connection refused", role="postgres"),),
+    "data-file": (on("db1", obstacles=[{"path": "core.4711", "reason": "permission denied", "stops_clone": True}]),),
+    "hand-edit": (
+        on(
+            "db1",
+            edits=[
+                {"path": "postgresql.conf", "added": ["work_mem = 64MB"], "key": "parameters", "values": ["work_mem=64MB"]}
+            ],
+        ),
+    ),
+    "collation": (
+        read(own={"db1": {"collations": {"en_US.UTF-8": "2.36"}}, "db3": {"collations": {"en_US.UTF-8": "2.41"}}}),
+    ),
+    "subscription": (read(cluster(settings=Settings(synchronous_mode=SyncMode.ON)), own=_SUBSCRIPTION),),
+    "unlogged": (on("db1", unlogged_tables=["shop.public.carts"]),),
+    "scheduled-switchover": (read(cluster(failover_request=FailoverRequest("db1", "db4", NOW + timedelta(days=1)))),),
+    "notify": (on("db1", alerts={"failure": "the webhook answered 404"}),),
+    "open-api": (read(member("db1", warnings=(RestSection(listen_host="192.0.2.1").warning,))),),
+    "upgrade": (read(cluster(upgrade=UpgradePlan(17, LIVE, Step.FOLLOWING, "db1", first="db3", former=15))),),
+    "way-back": (
+        read(
+            cluster(
+                upgrade=UpgradePlan(
+                    17, LIVE, Step.DONE, "db3", fault="a table was changed", first="db1", former=15, back="db3"
+                )
+            )
+        ),
+    ),
+    "pooler": (
+        host(
+            pooler_logins=(
+                LoginProblem("postgresql.authentication.pooler", "pooler", "the pooler 192.0.2.1:6432", "", True),
+            )
+        ),
+    ),
+    "rewind": (on("db3", can_rewind=False),),
+    "clock": (answering("db3", date=_HALF_A_MINUTE_AHEAD),),
+    "restart": (read(member("db3", pending_restart=True, pending_restart_reason=_PENDING)),),
+    "memory": (
+        read(
+            cluster(settings=Settings(postgresql={"parameters": {"shared_buffers": "32GB"}})),
+            own={"db3": {"memory": 16 * GB}},
+        ),
+    ),
+    "parameters": (host(server_parameters={"db1": {"work_mem": ("64MB", True)}, "db2": {"work_mem": ("4MB", False)}}),),
+    "server-version": (read(body={name: {"server_version": 170006 if name == "db3" else 170005} for name in NAMES}),),
+    "outdated-server": (on("db3", new_binaries=True),),
+    "agent-version": (
+        read(
+            own={name: {"version": "1.0.1" if name == "db3" else "1.0.0"} for name in NAMES},
+            body={name: {"patroni": {"version": "4.1.0"}} for name in NAMES},
+        ),
+    ),
+    "outdated-agent": (on("db3", version="1.0.0", installed="1.0.1"),),
+    "settings": (read(cluster(config={"loop_wiat": 3})),),
+    "local-settings": (
+        host(faults=(Problem("bootstrap.ttl", "has no effect here: it belongs to bootstrap.dcs", error=False),)),
+    ),
+}
+"""The id of each check → the states in which it finds something."""

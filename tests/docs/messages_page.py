@@ -1,0 +1,129 @@
+"""`docs/reference/messages.md`: every kind of event and finding with an example, as the real code words it."""
+
+from collections.abc import Iterator
+
+from pgctl.cli.commands.inspect import doctor
+from pgctl.cli.doctor import checks as doctor_checks
+from pgctl.cli.output.messages import wrap_line
+from pgctl.model import event_text
+from pgctl.model.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
+from pgctl.verdict import checks
+from pgctl.verdict.checks import Finding
+from tests.docs.finding_examples import EXAMPLES
+from tests.docs.rule_pages import GENERATED
+
+_WIDTH = 100
+_ALICE = "alice@db1 (from 192.0.2.1)"
+_TARGET = "2030-01-31T09:00:00+00:00"
+
+
+def event(what, member="db1", **fields) -> Event:
+    return Event("2030-01-31T09:30:00+00:00", what, member, **fields)
+
+
+def new_leader(what, **fields) -> Event:
+    return event(what, "db2", **{"source": "db1", "target": "db2", "timeline": 4, **fields})
+
+
+def stops(what, *rules) -> list[Event]:
+    """An event for each rule, with the details that some of them record."""
+    details = {
+        "lead.15": "/dev/watchdog does not exist",
+        "lead.25": "its disk does not complete writes",
+        "lead.55": "to PostgreSQL 17",
+    }
+    return [event(what, rule=rule, why=details.get(rule, "")) for rule in rules]
+
+
+_PAUSE = Refused(0.7, 0.7)
+EVENTS = (
+    event("bootstrap", timeline=1),
+    event("recorded", target="db1", timeline=3),
+    new_leader("switchover", refused=_PAUSE, by=_ALICE),
+    new_leader("switchover", refused=_PAUSE, by=BY_AGENT_EXIT),
+    new_leader("failover", cause="db1's host was lost", refused=Refused(7.8, 8.0), synchronous=True),
+    new_leader("failover", cause="db1's server has crashed", refused=Refused(15, None)),
+    new_leader("failover", refused=Refused(8.2, 9.1), lost=LostWal(17802, 3)),
+    new_leader("failover", refused=Refused(40, 41), lost=LostWal(120, 0), by=_ALICE),
+    new_leader("failover", refused=_PAUSE, restored_to=_TARGET, by=_ALICE),
+    event("promotion", target="db1", timeline=4, refused=Refused(12, 13)),
+    new_leader("promotion", rule="race.35", refused=Refused(12, 13)),
+    new_leader("lead"),
+    event("lead", target="db1", rule="lead.10"),
+    event("lead", target="db1", rule="backup.10"),
+    event("demotion", rule="lead.70", poolers="192.0.2.1:6432 paused", by=_ALICE),
+    event("demotion", rule="lead.70", disconnected="the logical consumer of the slot feed"),
+    *stops("demotion", "lead.20", "lead.07", "lead.15", "lead.25", "follow.10", "alien.05", "race.15", "race.17"),
+    *stops("demotion", "lead.55", "upgrade.07"),
+    event("unfulfilled", target="db2", rule="lead.60", why="no candidate is eligible: db2 is unreachable", by=_ALICE),
+    event(
+        "unfulfilled",
+        target="db2",
+        rule="lame.90",
+        why="db2 did not get the last of the WAL from db1 in time, so db1 stays the primary",
+    ),
+    event("timeline", timeline=4, why="as the remote primary has moved to it"),
+    event("start", rule="lame.90", crashed=True, refused=Refused(0.4, 0.7)),
+    *(event("start", "db3", rule=rule) for rule in ("cut.16", "down.70", "down.55", "down.67", "cut.50", "restored.70")),
+    event("start", "db3", failed="the port 5432 is in use  hint: Stop the program that uses it."),
+    *stops("stop", "lead.30", "follow.15", "lame.03"),
+    event("restart", refused=_PAUSE, by=_ALICE),
+    event("restart", "db3", rule="follow.70"),
+    event("clone", "db3", source="db1"),
+    event("rewind", source="db2", lost=LostWal(17802, 3)),
+    event("reinitialize", "db3", source="db1", rule="follow.20", by=_ALICE),
+    event("reinitialize", "db3", rule="follow.50", why="it waits for WAL that neither the leader nor an archive has"),
+    event("reinitialize", "db3", rule="upgrade.70"),
+    event("recover", "db3", rule="restored.30", why=f"to {_TARGET}", by=_ALICE),
+    new_leader("upgrade", why="to PostgreSQL 17", refused=_PAUSE, by=_ALICE),
+    event("pause", "", by=_ALICE),
+    event("resume", "", by=_ALICE),
+    event("settings", "", why="postgresql.parameters.max_connections 100 -> 200", by=_ALICE),
+    event("joined", "db3"),
+    event("gone", "db3"),
+)
+
+_INTRODUCTION = """\
+# Events and findings
+
+This page has an example of every kind of event and finding, in the words that pgctl prints. The words may change between
+releases. Programs should use the kind of an event (the field `what`) and the id of a check (the field `check`),
+which do not change.
+
+## Events
+
+An event says what has happened. `pgctl history --events` and the status page show the events, and the alert of a failover
+quotes one. With `-f json` each event also has [its stored fields](../internals/dcs-documents.md), among them the id of the
+[rule](../internals/rules.md) that the agent followed.
+
+| kind | example |
+|---|---|"""
+_FINDINGS = """
+## Findings
+
+A finding says what is wrong now. `pgctl doctor` prints it as below: the problem, what PostgreSQL `said` about it, the
+evidence that was `seen`, the `risk`, and what to `do`. `pgctl status` and the alerts leave out the evidence and the risk.
+[Monitoring](monitoring.md#findings) has the condition and the impact of each check.
+"""
+
+
+def page() -> str:
+    """Returns the text of the page."""
+    lines = [GENERATED, "", _INTRODUCTION]
+    lines += [f"| `{each.what}` | {event_text.describe(Journal(), each)} |" for each in EVENTS]
+    lines.append(_FINDINGS)
+    for check in check_ids():
+        blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.lines_of(each)) for each in findings(check))
+        lines += [f"### {check}", "", "```text", "\n".join(blocks).rstrip(), "```", ""]
+    return "\n".join(lines)
+
+
+def check_ids() -> list[str]:
+    return list(dict.fromkeys(check.id for check in doctor_checks.all_checks()))
+
+
+def findings(check_id: str) -> Iterator[Finding]:
+    """Yields the first finding of that check in each of its examples."""
+    rows = [check for check in doctor_checks.all_checks() if check.id == check_id]
+    for reading in EXAMPLES.get(check_id, ()):
+        yield from checks.run(rows, reading)[:1]
