@@ -85,6 +85,8 @@ def parse_duration(value: str | int | float) -> Seconds:
     It reads all that `parse_seconds` does, and also `30m`, `1h30m`, `2 weeks` and `an hour`. PostgreSQL, Patroni and earlier
     releases do not read those forms, so pass on the number and not the text.
     """
+    if isinstance(value, str):
+        value = re.sub(r"\A0+(?=\d+ ?[a-z]+\Z)", "", value)  # 012h is twelve hours, and not an octal number
     try:
         return parse_seconds(value)
     except ValueError:

@@ -172,6 +172,7 @@ def test_a_password_that_yaml_converts_is_kept_with_a_warning(tmp_path):
         ("+30m", "01-07T12:30", None),
         ("+1h30m", "01-07T13:30", None),
         ("30m", None, "01-07T11:30"),
+        ("030min", None, "01-07T11:30"),
     ],
 )
 def test_a_time_without_a_date_is_the_next_or_the_last_one(text, coming, past):
