@@ -118,6 +118,9 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
         places = {name: addresses.join(host, port) for name, host in proxy.hosts.items()}
         return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
 
+    checks = "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in proxy.hosts.items())
+    tls = f"ssl {ca} crt {layout.certificate}"
+    agents = "\n".join(_way_to_agent(name, host, site.rest_port, tls) for name, host in proxy.hosts.items())
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
@@ -160,23 +163,23 @@ defaults
 # --- Which member has which role. An agent holds each check until the answer changes, or for {_HELD} s. ---
 
 backend is_primary
-    option httpchk OPTIONS /primary?wait={_HELD}s
-    {_HELD_CHECK}
+    {_held_check("/primary?")}
     # Each result that differs from the last one wakes pgctl-proxy.service.
     log 127.0.0.1:{WAKE_PORT} daemon
     option log-health-checks
-    # A member is given up five seconds after its host was lost, or a good two after its agent ended, but not when that
-    # is slow. pgctl-proxy.service does so sooner once another member is the primary.
-    timeout connect 250ms
-    default-server ssl {ca} crt {layout.certificate} inter 250ms fastinter 450ms downinter 250ms rise 1 fall 6
-    {servers(site.rest_port, "check tcp-ut 1s")}
+    # A member is given up five to six seconds after its host was lost, or a good two after its agent ended, but not when
+    # that is slow. pgctl-proxy.service does so sooner once another member is the primary.
+    default-server inter 250ms fastinter 1100ms downinter 250ms rise 1 fall 3
+    {checks}
 
 backend is_standby
-    option httpchk OPTIONS {READ_CHECK}&wait={_HELD}s
-    {_HELD_CHECK}
-    default-server ssl {ca} crt {layout.certificate} inter 1s rise 1 fall 3
-    {servers(site.rest_port, "check tcp-ut 1s")}
+    {_held_check(f"{READ_CHECK}&")}
+    default-server inter 1s rise 1 fall 3
+    {checks}
 
+# The checks reach the agents through these. A check of its own would have only `inter` for its TLS handshake, which is too
+# short for a busy agent, and would make a new one each time.
+{agents}
 # --- The way of clients. ---
 
 frontend write
@@ -199,6 +202,9 @@ frontend pooler
 # Clients come here when they have waited for a primary, and readers while no standby is fit for them.
 frontend again
     bind {_SOCKETS}/primary mode 600 accept-proxy
+    # The first check of a slow agent can take this long.
+    tcp-request inspect-delay {_HANDSHAKE_WITHIN}s
+    tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
     default_backend awaited
 
@@ -259,19 +265,50 @@ frontend health
 
 
 _HELD = 20
-_HELD_CHECK = f"""\
-http-check send-state
+_SLOWEST_ANSWER = _HELD + 5
+_HANDSHAKE_WITHIN = 3
+
+
+def _held_check(target: str) -> str:
+    """Returns the lines of a check that the agent holds. `target` is a path, up to where a parameter may follow."""
+    return f"""\
+option httpchk
+    http-check send meth OPTIONS uri {target}wait={_HELD}s ver HTTP/1.1 hdr host localhost
+    http-check send-state
+    # An answer without this header is HAProxy's own: the agent was not reached.
+    http-check expect hdr name server
     # One "no" keeps new clients away, and ends no session (L7OKC).
     http-check expect error-status L7OKC status 200
-    timeout check {_HELD + 2}s
-    # The kernel notices within two seconds that the host of a held check is lost.
-    srvtcpka-idle 1s"""
+    timeout check {_SLOWEST_ANSWER}s"""
+
+
+def _agent_socket(host: str) -> str:
+    """A member's name may be too long for the path of a socket, and its address is not."""
+    return f"{_SOCKETS}/agent-{host}"
+
+
+def _way_to_agent(name: str, host: str, port: int, tls: str) -> str:
+    """Returns the section that passes the checks on to a member's agent, over connections that stay open."""
+    return f"""\
+listen agent_{name}
+    mode http
+    bind {_agent_socket(host)} mode 600
+    http-reuse always
+    retries 0
+    timeout connect {_HANDSHAKE_WITHIN}s
+    timeout client {_SLOWEST_ANSWER}s
+    timeout server {_SLOWEST_ANSWER}s
+    # The kernel notices a lost host within two seconds of a held check, and within one of a new connection.
+    srvtcpka-idle 1s
+    server agent {addresses.join(host, port)} {tls} tcp-ut 1s
+"""
+
 
 _TO_PRIMARY = f"""\
 # After a start or a reload all servers count as up until they are checked.
     tcp-request inspect-delay 1s
     tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
-    use_backend waiting if {{ nbsrv(is_primary) eq 0 }}
+    use_backend waiting unless {{ nbsrv(is_primary) eq 1 }}
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
     default_backend primary"""
 

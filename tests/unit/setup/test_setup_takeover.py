@@ -7,6 +7,7 @@ import select
 import signal
 import socket
 import subprocess
+import threading
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -27,6 +28,8 @@ from tests.unit.agent.fakes import FakeClock
 from tests.unit.agent.test_api_server import Site as Agent
 from tests.unit.cli.fake_cluster import FakeAgent
 
+STALL = 1.5
+"""Seconds for which an agent's REST server is busy: longer than any interval between two checks."""
 CONFIGURATION = """\
 resolvers default
 defaults
@@ -221,3 +224,35 @@ def test_a_new_primary_displaces_one_whose_check_is_still_held(tmp_path_factory,
         follow_until(proxy.takeover.poll)
         assert client.recv(1) == b""
         assert proxy.getting_clients() == [False, True]
+
+
+@pytest.mark.slow
+@needs_haproxy
+def test_a_busy_agent_has_time_for_its_handshake_and_one_that_has_ended_is_given_up(tmp_path_factory, monkeypatch):
+    monkeypatch.setattr(programs, "_HANDSHAKE_WITHIN", 60)
+    with ExitStack() as stack:
+        proxy = Host(stack, tmp_path_factory.mktemp("held"))
+        agent = proxy.agents["a"]
+        agent.lead()
+        until(lambda: proxy.getting_clients() == [True, False])
+        proxy.await_held_checks("a")
+
+        def failed_checks():
+            return int(next(csv.DictReader(proxy.takeover._ask("@1 show stat is_primary 4 1").splitlines()))["chkfail"])
+
+        def stall():
+            for connection in tuple(agent.server.connections.values()):
+                agent.server._close(connection)
+            until(lambda: failed_checks() > before)
+            select.select(agent.server._sockets, [], [], 60)
+            time.sleep(STALL)
+            stalled.set()
+
+        before, stalled = failed_checks(), threading.Event()
+        agent.server._post(stall)
+        assert stalled.wait(60)
+        until(lambda: proxy.takeover.servers()[0] == Server("a", True, True))
+        assert failed_checks() == before + 1, "only the check whose connection was closed has failed"
+
+        agent.server.stop()
+        until(lambda: proxy.takeover.servers()[0] == Server("a", False, None))
