@@ -116,7 +116,7 @@ class Inspector:
         good_for = _COMPARE_PROXIES_EVERY if cluster.settings.proxy else _COMPARE_EVERY
         if last == (leader.name, own) and now - at < good_for and not self._hazard and not requested:
             return ""
-        path = schema.with_trials(_WITHIN / 2) if requested else None
+        path = schema.with_trials(_WITHIN / 2) if requested else schema.DETAILED_FOR_POLLS
         (answer,) = services.client.status([(leader.name, leader.api_url)], budget=_WITHIN, path=path)
         if not answer.reachable:
             return self._hazard

@@ -108,7 +108,7 @@ class Notifier:
         return {"sent": True, "answers": answers}
 
     def _sender_is_calm(self) -> bool:
-        answer = self._ask(alerts.relied_on(self._state), schema.DETAILED_FOR_POLLS)
+        answer = self._ask(alerts.relied_on(self._state))
         return answer is not None and alerts.confirms_calm(self._state, answer)
 
     def _leader_beats(self) -> bool:
@@ -117,13 +117,14 @@ class Notifier:
         answer = self._ask(view.cluster.leader_name) if view.cluster is not None and view.another_leads else None
         return answer is not None and bool(own_fields(answer))
 
-    def _ask(self, name: str | None, path: str | None = None) -> PeerStatus | None:
+    def _ask(self, name: str | None) -> PeerStatus | None:
         """Polls one member. Returns None unless the last cycle has found it in the DCS, and its host answering."""
         view = self._services.published_state.last_view
         member = view.cluster.member(name) if view.cluster is not None and name else None
         if member is None or not member.api_url or name in view.silent:
             return None
-        return self._services.client.status([(member.name, member.api_url)], budget=_ANSWER_WITHIN, path=path)[0]
+        urls = [(member.name, member.api_url)]
+        return self._services.client.status(urls, budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
     def _read(self, members: Members) -> Reading:
         published, clock = self._services.published_state, self._services.clock

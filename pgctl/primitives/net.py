@@ -13,6 +13,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Mapping
+from copy import copy
 from dataclasses import dataclass, field
 from functools import cache, partial
 from http.client import IncompleteRead
@@ -169,9 +170,17 @@ class Http:
             renewed()
         self._context = lambda: renewed().current()
         self._check_host = tls.check_host
-        self._pools = new_pools(*_read_proxy(proxy)) if proxy else new_pools()
+        self._new_pools = partial(new_pools, *_read_proxy(proxy)) if proxy else new_pools
+        self._pools = self._new_pools()
         self._under_way: set[Exchange] = set()
         self._closed = self._aborted = False
+
+    def with_own_connections(self) -> "Http":
+        """Returns a client with the same settings that shares no connection with this one."""
+        other = copy(self)
+        other._pools = self._new_pools()
+        other._under_way = set()
+        return other
 
     def request(
         self,

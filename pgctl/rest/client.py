@@ -1,8 +1,11 @@
-"""Calls members' REST APIs, one or many at once, under one deadline. Keeps no state between calls.
+"""Calls members' REST APIs, one or many at once, under one deadline.
 
 Each call runs in a helper thread, and the caller waits at most until the deadline. So an unreachable member, a slow name
 lookup or a trickling answer delays no other call. A call that is left behind ends by its own timeout, and its result is
 dropped.
+
+A call has a new connection, so that its failure says whether it was sent. Only polls, which change nothing and come every
+few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -40,6 +43,7 @@ class ApiCall:
     body: Mapping[str, object] | None = None
     requester: str = ""
     """The user who asks, in place of the client's own name."""
+    is_poll: bool = False
 
     @property
     def url(self) -> str:
@@ -101,9 +105,9 @@ class MemberClient:
             check_host=section.verify != "ca",
         )
         self._http = Http(tls)
+        self._http_for_polls = self._http.with_own_connections()
         self._headers = {
             "content-type": "application/json",
-            "connection": "close",
             **({"from": requester} if requester else {}),
         }
         self._logins = [
@@ -124,6 +128,7 @@ class MemberClient:
         """Uses the settings of `other` from the next call on. Running calls keep the old ones."""
         self._http, self._headers, self._certfile = other._http, other._headers, other._certfile
         self._logins = other._logins
+        self._http_for_polls = other._http_for_polls
 
     def call(self, call: ApiCall, *, budget: Seconds) -> Response:
         """One call. Raises PeerError when it certainly had no effect, OutcomeUnknown when it may have had one."""
@@ -155,7 +160,7 @@ class MemberClient:
 
         Those in `optional` are not waited for once all others have answered; they then count as unreachable.
         """
-        calls = [ApiCall(name, api_url, "GET", path) for name, api_url in members]
+        calls = [ApiCall(name, api_url, "GET", path, is_poll=path == schema.DETAILED_FOR_POLLS) for name, api_url in members]
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional))
 
     def listens(self, conn_url: str, patience: Seconds) -> bool:
@@ -181,6 +186,7 @@ class MemberClient:
 
     def close(self) -> None:
         self._http.close()
+        self._http_for_polls.close()
 
     def _answer(self, call: ApiCall, deadline: Instant) -> CallResult:
         """Calls with the password. If that is refused, the call had no effect, and the previous password is tried."""
@@ -196,13 +202,14 @@ class MemberClient:
         fault = _fault(call)
         if fault is not None:
             return CallResult(call, problem=fault)
+        headers = {**self._headers, **({"from": call.requester} if call.requester else {}), **login}
         try:
-            reply = self._http.request(
+            reply = (self._http_for_polls if call.is_poll else self._http).request(
                 call.method,
                 call.url,
                 timeout=Seconds(deadline - self._clock.now()),
                 body=body,
-                headers={**self._headers, **({"from": call.requester} if call.requester else {}), **login},
+                headers=headers if call.is_poll else {**headers, "connection": "close"},
                 limit=_ANSWER_LIMIT,
             )
         except CertificateRefused as error:
@@ -211,6 +218,8 @@ class MemberClient:
             unserved = isinstance(error.__cause__, ConnectionRefusedError)
             return CallResult(call, problem=str(error), unserved=unserved, access_problem=_not_verified(error))
         except NoReply as error:
+            if call.is_poll and self._clock.now() < deadline:  # the member may have forgotten the connection in a reboot
+                return self._answer_to(replace(call, is_poll=False), deadline, login)
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
         return CallResult(call, reply)
 

@@ -59,6 +59,8 @@ class EtcdMembers:
         self._clock = clock
         access = etcd_options.read_options("etcd3", options)
         self._client = Etcd3Client(replace(access, learn_members=False), clock)
+        self._options = options
+        self._each: MemberClient | None = None
 
     def list(self) -> tuple[EtcdMember, ...]:
         reply = self._call("/cluster/member/list", {}, repeatable=True)
@@ -112,8 +114,19 @@ class EtcdMembers:
         everything = {"key": "AA==", "range_end": "AA==", "count_only": True}
         return messages.number(self._call("/kv/range", everything, repeatable=True).get("count"))
 
+    def poll(self, budget: Seconds) -> tuple[EtcdStatus, ...]:
+        """Asks all voting members for their status at once. The connections are kept for the next poll."""
+        voters = [member for member in self.list() if not member.learner]
+        if self._each is None:
+            cacert, cert, key = (str(self._options.get(name) or "") for name in ("cacert", "cert", "key"))
+            self._each = MemberClient(CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=self._clock)
+        calls = [ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS, {}, is_poll=True) for each in voters]
+        return tuple(map(_status, self._each.call_all(calls, budget=budget)))
+
     def close(self) -> None:
         self._client.close()
+        if self._each is not None:
+            self._each.close()
 
     def _change(self, path: str, body: messages.Document, within: Seconds, done: Callable[[], bool]) -> None:
         """Sends a change of members, and retries while etcd is not ready for it, or gives no answer and has not `done` it.
@@ -174,12 +187,7 @@ def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None
 def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[EtcdStatus, ...]:
     """Polls all voting members at once. Raises StoreUnreachable, OutcomeUnknown."""
     with closing(EtcdMembers(options, clock)) as members:
-        voters = [member for member in members.list() if not member.learner]
-    cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
-    client = MemberClient(CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=clock)
-    calls = [ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS, {}) for each in voters]
-    answers = client.call_all(calls, budget=budget)
-    return tuple(map(_status, answers))
+        return members.poll(budget)
 
 
 def _status(answer: CallResult) -> EtcdStatus:

@@ -10,7 +10,7 @@ from pgctl.config.sections import Configuration
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, etcd_leader, etcd_members, renewal, repair
+from pgctl.setup import admission, etcd_leader, renewal, repair
 from pgctl.setup.etcd_members import EtcdMembers
 
 log = logging.getLogger(__name__)
@@ -65,7 +65,7 @@ class HostCare:
                 self._read_votes()
 
     def _read_votes(self) -> None:
-        self._state.votes = etcd_members.read_voting_members(self._own().store.options, self._clock, _VOTES_WITHIN)
+        self._state.votes = self._etcd(self._own().store.options).poll(_VOTES_WITHIN)
 
     def _renew(self) -> None:
         def renew() -> None:

@@ -5,6 +5,7 @@ import json
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 import pytest
 
@@ -242,3 +243,21 @@ def test_a_refused_connection_is_known_at_once() -> None:
     ).answer(FOREVER)
     client.close()
     assert answer is not None and answer.response is None and not answer.unknown
+
+
+def test_polls_keep_their_connection_and_get_a_new_one_if_the_member_has_forgotten_it(start: Start) -> None:
+    requests_by_connection: list[int] = []
+
+    def answers_twice(wire: socket.socket) -> None:
+        requests_by_connection.append(0)
+        while wire.recv(65536):
+            requests_by_connection[-1] += 1
+            if requests_by_connection[-1] == 3:
+                wire.shutdown(socket.SHUT_WR)
+                return
+            wire.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+
+    poll = ApiCall("a", start(answers_twice).url, is_poll=True)
+    with closing(MemberClient(CtlSection())) as client:
+        assert [client.call(poll, budget=FOREVER).status for _ in range(3)] == [200] * 3
+    assert requests_by_connection == [3, 1]

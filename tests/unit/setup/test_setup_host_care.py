@@ -16,7 +16,7 @@ NOW = (A._replace(leads=True), B, C)
     ("known", "read_again"), [((A, B), True), ((A, B, C._replace(problem="timed out")), True), ((A, B, C), False)]
 )
 def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, known, read_again):
-    monkeypatch.setattr(etcd_members, "read_voting_members", lambda *_: NOW)
-    state, own = SimpleNamespace(votes=known), SimpleNamespace(store=SimpleNamespace(options={}))
+    monkeypatch.setattr(etcd_members.EtcdMembers, "poll", lambda *_: NOW)
+    state, own = SimpleNamespace(votes=known), SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
     HostCare(lambda: own, state, None, lambda: None)._recheck_votes()
     assert state.votes == (NOW if read_again else known)
