@@ -43,6 +43,9 @@ def promote(
     deadline: Instant,
     point_of_no_return: Callable[[], bool],
     held_up: Callable[[], None],
+    *,
+    on_signal: Callable[[], None],
+    on_open: Callable[[], None],
 ) -> int:
     """See `Server.promote`. Raises ServerError."""
     postmaster, before = postmasters.find(instance), controldata.read(instance)
@@ -60,7 +63,9 @@ def promote(
     _write_signal_file(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
     startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
+    on_signal()
     _wait(instance, startup, deadline, held_up)
+    on_open()
     now = segments.newest_timeline(instance) or free
     archive_backlog.hold(instance, now)
     with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:

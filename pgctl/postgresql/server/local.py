@@ -92,6 +92,7 @@ class Server:
         self._configuration = Configuration(self._instance)
         self._state = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)
+        self._consoles = poolers.Consoles()
         self._insists = False
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
@@ -405,7 +406,7 @@ class Server:
 
     def resume_pooler(self, pooler: Pooler) -> str | None:
         """Resumes the pooler. Returns why that failed, or None. Any thread may call it."""
-        return poolers.resume(self._instance, pooler)
+        return self._consoles.resume(self._instance, pooler)
 
     def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
         """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it.
@@ -431,10 +432,12 @@ class Server:
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: Callable[[], None] = run.ignore,
+        on_open: Callable[[], None] = run.ignore,
     ) -> int:
         """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
 
-        `lsn` is how far its WAL is known to go. `held_up` is called now and then while replay takes long.
+        `lsn` is how far its WAL is known to go. `held_up` is called now and then while replay takes long. `on_open` is
+        called as soon as the server has left recovery, before the work that clients need not wait for.
 
         Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
         `detail` says what happened.
@@ -452,7 +455,10 @@ class Server:
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
-        return promotion.promote(self.configured(), timeline, lsn, deadline, last_moment, held_up)
+        log_in = partial(self._consoles.log_in, self._instance, self.poolers)
+        return promotion.promote(
+            self.configured(), timeline, lsn, deadline, last_moment, held_up, on_signal=log_in, on_open=on_open
+        )
 
     def bootstrap(
         self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore

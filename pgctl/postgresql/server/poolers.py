@@ -7,7 +7,8 @@ before it pauses any. Source: pgbouncer(1), "Process controlling commands".
 
 import logging
 from collections.abc import Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from functools import partial
 
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.sql_names import quoted
@@ -15,6 +16,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
@@ -70,10 +72,31 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
     return problems, busy
 
 
-def resume(instance: Instance, pooler: Pooler) -> str | None:
+class Consoles:
+    """Logs in to the poolers while a promotion is under way, so that their clients need not wait for that afterwards."""
+
+    def __init__(self) -> None:
+        self._logins: dict[Pooler, Call[Connection]] = {}
+
+    def log_in(self, instance: Instance, poolers: Iterable[Pooler]) -> None:
+        """Begins the logins, and does not wait for them."""
+        with suppress(RuntimeError):  # no more threads can be started
+            self._logins = {pooler: Call(partial(_connect, instance, pooler), "pooler") for pooler in poolers}
+
+    def resume(self, instance: Instance, pooler: Pooler) -> str | None:
+        """Does what `resume` does, on the prepared connection if that works. Any thread may call it."""
+        login = self._logins.pop(pooler, None)
+        if login is not None and login.ended.wait(_ANSWER_WITHIN):
+            with suppress(ServerError):
+                if resume(instance, pooler, login.result()) is None:
+                    return None
+        return resume(instance, pooler)
+
+
+def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = None) -> str | None:
     """Resumes the pooler. Returns why that failed; None if it succeeded, or if the pooler was not paused."""
     try:
-        with _connect(instance, pooler) as console:
+        with prepared or _connect(instance, pooler) as console:
             console.rows(_command("RESUME", pooler), None, _soon(instance))
         log.info("clients of pooler %s continue", pooler)
     except QueryFailed as error:
