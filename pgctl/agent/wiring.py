@@ -340,6 +340,7 @@ def host_of(configuration: Configuration) -> MemberConfig:
         api_url=configuration.rest.url,
         version=schema.COMPATIBLE_VERSION,
         tags=configuration.agent.tags,
+        site=configuration.agent.site,
         proxy_url=_url(proxy, postgres.database) if proxy else None,
         bootstrap=bootstrap.dcs if bootstrap else None,
         database=postgres.database,

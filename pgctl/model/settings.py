@@ -4,6 +4,7 @@ Pure: reads no file.
 """
 
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from pgctl.model.member import nothing
@@ -53,6 +54,7 @@ class Settings(NamedTuple):
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
     proxy: Proxy | None = None
+    witness_sites: Mapping[str, str] = MappingProxyType({})
     pair: Pair | None = None
 
     @property
@@ -184,6 +186,7 @@ TABLE: tuple[Setting, ...] = (
     Setting("ignore_slots", Kind.MATCHERS, "slots to leave alone"),
     Setting("proxy", Kind.PROXY, "the hosts and the address of `pgctl setup --proxy`"),
     Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
+    Setting("witness_sites", Kind.SITES, "the site of each witness, which `pgctl join --witness --site` records"),
     Setting("postgresql", Kind.MAPPING, "the server's configuration"),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}

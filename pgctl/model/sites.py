@@ -18,6 +18,16 @@ def differ(site: str | None, other: str | None) -> bool:
     return site is not None and other is not None and site != other
 
 
+def by_host(cluster: Cluster) -> dict[str, str]:
+    """Returns the site of each member and each witness that has one, by name.
+
+    A witness runs no agent that could publish its site, so a setting has it.
+    """
+    of_members = {str(member.name): member.site for member in cluster.members if member.site}
+    of_witnesses = {name: site for name, site in cluster.settings.witness_sites.items() if cluster.member(name) is None}
+    return of_members | of_witnesses
+
+
 def standbys_in(cluster: Cluster, site: str) -> tuple[Member, ...]:
     """Returns the members of that site, except the leader."""
     return tuple(member for member in cluster.members if member.site == site and member.name != cluster.leader_name)

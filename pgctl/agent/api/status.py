@@ -98,6 +98,8 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
     tags = dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {})
     if tags:
         body["tags"] = tags
+    if view.host.site:
+        body["site"] = view.host.site
     if server.system_identifier:
         body["database_system_identifier"] = server.system_identifier
     if server.pending_restart:

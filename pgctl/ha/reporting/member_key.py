@@ -172,6 +172,7 @@ def member(view: ReadView) -> Member:
         state=state(view),
         role=Role.DEMOTED if apart else role(view),
         version=host.version,
+        site=host.site,
         timeline=server.timeline,
         xlog_location=server.lsn if up and not apart else None,  # it says nothing of the cluster's WAL
         receive_lsn=server.receive_lsn if standby else None,

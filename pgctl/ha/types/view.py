@@ -140,6 +140,7 @@ class MemberConfig:
     """Bytes; 0 if unknown."""
     dcs: str = ""
     """The kind of its DCS."""
+    site: str | None = None
 
     def reached_at(self, port: int | None) -> "MemberConfig":
         """The host with the port on which its running server still listens."""

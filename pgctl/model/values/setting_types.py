@@ -70,6 +70,7 @@ class Kind(StrEnum):
     MATCHERS = "list of mappings"
     MAPPING = "mapping"
     PROXY = "proxy"
+    SITES = "mapping of names to sites"
     PAIR = "pair"
 
 
@@ -201,6 +202,13 @@ def _slots(value: object) -> tuple[Mapping[str, object], str]:
     return {name: slot for name, slot in slots.items() if name not in bad}, why
 
 
+def _sites(value: object) -> tuple[Mapping[str, str], str]:
+    written, _ = _mapping(value)
+    sites = {name: site for name in written if (site := json_values.name(written[name]))}
+    unusable = [name for name in written if name not in sites]
+    return sites, f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
+
+
 def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     if not isinstance(value, list):
         raise ValueError(f"must be a list, not {shown(value)}")
@@ -239,6 +247,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.SLOTS: _slots,
     Kind.MATCHERS: _matchers,
     Kind.MAPPING: _postgresql,
+    Kind.SITES: _sites,
     Kind.PROXY: lambda value: (proxy.read(value), ""),
     Kind.PAIR: lambda value: (pair.read(value), ""),
 }
