@@ -1,5 +1,11 @@
 """Chooses the synchronous standbys: it finds the eligible ones, ranks them, and takes as many as are wanted. Pure.
 
+Where members have sites, each commit should have a copy outside the primary's site. In priority mode every chosen standby
+confirms each commit, so it is enough that standbys in other sites rank first. In quorum mode `ANY k` is satisfied by the
+k fastest, which usually are the primary's neighbours. So at most k - 1 neighbours are chosen, and then any k standbys
+include one in another site. The same bound lets the other sites elect a primary: of n voters, n - k + 1 are left, which is
+the q + 1 that `planner` asks for. Sites only shape the goal, and the planner's proof holds for every goal.
+
 Names are compared without regard to case here, and are spelt as their members spell them.
 """
 
@@ -10,7 +16,7 @@ from pgctl.ha.sync import evidence, host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import election, sync_candidate, sync_eligibility
+from pgctl.model import election, sites, sync_candidate, sync_eligibility
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
@@ -70,7 +76,27 @@ def goal(view: ReadView, published: PublishedVoters) -> Goal:
     chosen = frozenset(chosen_names(view))
     if not chosen and view.settings.synchronous_mode_strict:
         return _goal_without_standby(view, published)
-    return planner.goal_for(chosen, view.settings.synchronous_node_count, quorum=quorum_mode(view))
+    return planner.goal_for(chosen, _confirmations(view, chosen), quorum=quorum_mode(view))
+
+
+def _confirmations(view: ReadView, chosen: Names) -> int:
+    """Returns how many of the chosen standbys must confirm a commit in quorum mode.
+
+    A neighbour of the primary that is added for a switchover must not take the place of the copy in another site. So
+    commits wait for one more standby while it is there.
+    """
+    wanted = view.settings.synchronous_node_count
+    remote = {member.name for member in view.cluster.members if member.name in chosen and _is_remote(view, member)}
+    if not remote or not quorum_mode(view):
+        return wanted
+    usual_neighbours = set(_usual(view)) - remote
+    has_remote_copy = len(usual_neighbours) < wanted
+    return max(wanted, len(chosen - remote) + 1) if has_remote_copy else wanted
+
+
+def _is_remote(view: View, member: Member) -> bool:
+    """Returns whether the member is known to be in another site than this primary."""
+    return sites.differ(view.host.site, member.site)
 
 
 def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
@@ -156,12 +182,16 @@ def _usual(view: ReadView) -> tuple[str, ...]:
 
 
 def _for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
-    """Returns all standbys that would make a good primary.
+    """Returns the standbys that would make a good primary, but too few of the primary's neighbours to confirm a commit.
 
     The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
     """
     wanted = view.settings.synchronous_node_count
     preferred = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
+    remote = [member for member in preferred if _is_remote(view, member)]
+    if remote:
+        neighbours = [member for member in preferred if member not in remote]
+        preferred = remote + neighbours[: wanted - 1]
     reserve = [member for member in ranked if member not in preferred]
     slow_names = slow.standbys(view)
     prompt_preferred = sum(member.name not in slow_names for member in preferred)
@@ -202,6 +232,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
         member.name in slow.standbys(view),
         member.tags.nofailover,
         bool(member.hazard),
+        not _is_remote(view, member),
         -member.tags.sync_priority,
         member.name == view.recall(AddedCandidate).name,
         _RANK.get(standby.sender.sync_state, 2),

@@ -21,6 +21,9 @@ The last one makes the planner total: from any state, a broken or interrupted on
 at the price of a moment without a candidate. So it is taken only where no other way is open. If commits wait for a lost
 standby anyway, they wait a moment longer, until its replacement is proven; one write then exchanges the two. Worked
 sequences are in tests/unit/ha/test_sync_planner.py.
+
+The proof says nothing of where the standbys are. `candidates` chooses S and k so that a commit also survives the loss of the
+primary's site.
 """
 
 from typing import NamedTuple
