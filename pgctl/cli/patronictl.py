@@ -40,7 +40,8 @@ class PatronictlContext(CommandContext):
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
         if not (parameters.get("force") or parameters.get("dry_run") or prompt.assumes_yes()):
             for name, question in QUESTIONS.get(command, {}).items():
-                if parameters.get(name) is None:
+                site_chooses = name == "candidate" and parameters.get("site") is not None
+                if parameters.get(name) is None and not site_chooses:
                     answer = prompt.ask(question(self, parameters), _HINT).strip()
                     parameters = {**parameters, name: answer or None}
         self._command, self._parameters = command, parameters

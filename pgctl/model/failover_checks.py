@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, hazards, health, request_conflicts, sync_candidate, sync_eligibility
+from pgctl.model import election, hazards, health, request_conflicts, sites, sync_candidate, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -79,6 +79,8 @@ def rejections(
     """
     leader = (statuses or {}).get(cluster.leader_name or "")
     patroni_leads = leader is not None and leader.reachable and leader.patroni
+    if request.scheduled_at is None and not failover:
+        request = sites.with_candidate(cluster, request, statuses or {})
     case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
     found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
@@ -158,8 +160,26 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
     if request.switchover and request.leader == request.candidate:
         own = f"{request.candidate} is the leader already"
         yield Rejection(400, "Switchover target and source are the same", _known(case), own)
+    if request.site is not None and request.switchover and not case.failover:
+        yield from _of_site(case, request.site)
     if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
         yield Rejection(409, conflict, "Wait until it has ended; `pgctl list` shows it.")
+
+
+def _of_site(case: _Case, site: str) -> Iterator[Rejection]:
+    """Yields the reasons to refuse a switchover to a site, for which no candidate has been named."""
+    cluster = case.cluster
+    leader = cluster.leader_member
+    known_sites = sorted({member.site for member in cluster.members if member.site})
+    if not sites.standbys_in(cluster, site):
+        hint = f"The members are in these sites: {', '.join(known_sites)}." if known_sites else "No member has a site."
+        if leader is not None and leader.site == site:
+            hint = f"The leader, {leader.name}, is in that site already."
+        yield Rejection(412, f"switchover is not possible: site {site} has no standby", hint, "that site has no standby")
+    elif leader is not None and leader.site is None:
+        # An agent that knows no sites would hand over to any standby when the request is due.
+        text = f"the leader, {leader.name}, has no site, so its agent may not know sites"
+        yield Rejection(412, text, "Give it a site, or name a candidate.")
 
 
 def _stays_asynchronous(case: _Case) -> str | None:

@@ -6,7 +6,7 @@
     failover, under way        refused          replaces it    refused on its candidate
     restart, reinitialization  waits (2)        waits (2)      refused on the same member (3)
 
-(1) Unless it asks for the same, or names no candidate. Then its client gets the result of the open request.
+(1) Unless it asks for the same, or names no candidate or site. Then its client gets the result of the open request.
 (2) The leader carries it out after its own restart. A candidate that restarts is not eligible, or only afterwards.
 (3) By the member itself, which alone knows its job. `reinit --force` interrupts the job.
 
@@ -36,6 +36,9 @@ def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
     if earlier is None or not request.switchover or request.scheduled_at is not None:
         return False
     same_kind = (earlier.leader, earlier.restored_to) == (request.leader, request.restored_to)
+    if request.site is not None:
+        candidate = cluster.member(earlier.candidate or "")
+        return same_kind and request.site == (candidate.site if candidate else earlier.site)
     return same_kind and request.candidate in (None, earlier.candidate)
 
 
@@ -60,5 +63,5 @@ def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
 
 
 def _describe(request: FailoverRequest) -> str:
-    goal = f" to {request.candidate}" if request.candidate else ""
+    goal = f" to {request.destination}" if request.destination else ""
     return f"{'switchover' if request.switchover else 'failover'}{goal} {ApiAnswer.BUSY}"

@@ -19,7 +19,7 @@ from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
-from pgctl.model import request_conflicts
+from pgctl.model import request_conflicts, sites
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
@@ -177,6 +177,7 @@ class CommandExecutor:
             command.requested_by,
             allow_slot_loss=bool(body.get("allow_slot_loss")),
             allow_hazard=bool(body.get("allow_hazard")),
+            site=json_values.name(body.get("site")),
         )
         now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
         if not failover and request_conflicts.joins(cluster, request, now):
@@ -184,6 +185,8 @@ class CommandExecutor:
         statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))
         if refusal := switchover_check.refusal(cluster, request, statuses, now, failover=failover):
             return refusal
+        if statuses is not None:
+            request = sites.with_candidate(cluster, request, statuses)
         written = self.write_request(cluster, request)
         if not isinstance(written, Applied):
             return Reply(503, "failed to write failover key into DCS")

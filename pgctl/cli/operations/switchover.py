@@ -169,7 +169,7 @@ def check_request(
         if request.candidate in health.silent(cluster):
             mistyped, silent = [], [f"{request.candidate} is unreachable. Check pgctl-agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
-        goal = f"{action} to {request.candidate}" if request.candidate else action
+        goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(
             f"the {goal} is not possible",
             detail="; ".join((own_words and blocker.own_text) or blocker.text for blocker in blockers),
@@ -235,6 +235,7 @@ def _send(
 ) -> SentRequest:
     at = request.scheduled_at
     fields = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at.isoformat() if at else None}
+    fields["site"] = request.site
     body: dict[str, object] = {name: value for name, value in fields.items() if value is not None}
     allowed = {"allow_slot_loss": request.allow_slot_loss, "allow_hazard": request.allow_hazard}
     body |= {name: True for name, given in allowed.items() if given}

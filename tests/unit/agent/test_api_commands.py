@@ -194,6 +194,8 @@ def test_a_switchover_needs_a_reading_of_the_store() -> None:
     ("path", "body", "checked"),
     [
         ("/switchover", SWITCH, SWITCH),
+        ("/switchover", SWITCH | {"site": "east"}, SWITCH),
+        ("/switchover", {"leader": "b", "site": "east"}, {"leader": "b", "candidate": None, "site": "east"}),
         ("/switchover", {"leader": "b", "member": "c"}, SWITCH),
         ("/switchover", {"leader": "b", "candidate": ""}, {"leader": "b", "candidate": None}),
         ("/switchover", SWITCH | {"scheduled_at": LATER}, SWITCH | {"scheduled_at": LATER}),

@@ -374,6 +374,21 @@ def test_a_candidate_that_is_asked_itself_counts_its_own_answer(
     assert ("failover" in client.shared_store.values()) == (answer is None)
 
 
+def test_a_switchover_to_a_site_gets_its_candidate_at_once_unless_it_is_scheduled(client: CommandClient) -> None:
+    client.write("leader", "a")
+    for name, site in (("a", "east"), ("b", "east"), ("c", "west")):
+        client.write(f"members/{name}", json.dumps({"api_url": f"http://{name}.example:8008/patroni", "site": site}))
+    standby_leader = view(server=ServerState(Phase.STANDBY))
+    refusal = Reply(412, "switchover is not possible: site north has no standby")
+    assert client.order("POST", "/switchover", {"leader": "a", "site": "north"}, standby_leader) == refusal
+    assert client.order("POST", "/failover", {"site": "west"}, standby_leader).status == 400
+    assert client.order("POST", "/switchover", {"leader": "a", "site": "west", "scheduled_at": LATER}).status == 202
+    assert json.loads(client.shared_store.values()["failover"]) == {"leader": "a", "site": "west", "scheduled_at": LATER}
+    assert client.order("POST", "/switchover", {"leader": "a", "site": "west"}, standby_leader) is None
+    assert client.shared_store.values()["failover"] == '{"leader":"a","member":"c"}'
+    assert client.order("POST", "/switchover", {"leader": "a", "site": "east"}, standby_leader).status == 409
+
+
 def test_a_scheduled_switchover_is_written_and_deleted(client: CommandClient) -> None:
     client.write("leader", "a")
     at = datetime.fromtimestamp(client.clock.wall() + 3600, UTC).isoformat()

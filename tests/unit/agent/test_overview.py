@@ -156,12 +156,6 @@ def test_what_an_order_would_do(agent: Agent) -> None:
     assert json.loads(ask(agent, "/restart?member=x")[1])["problems"] == ["x is no member"]
 
 
-def test_a_switchover_to_a_site_is_refused(agent: Agent) -> None:
-    site.well(agent)
-    status, text = ask(agent, "/switchover", "POST", body={"leader": "b", "site": "east"})
-    assert status == 400 and "site" in text and agent.orders.empty
-
-
 def test_orders_for_another_member_are_handed_on(agent: Agent) -> None:
     site.well(agent)
     assert ask(agent, "/restart?member=c", "POST", body={"restart_pending": True}) == (200, "restarted successfully")

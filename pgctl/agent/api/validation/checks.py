@@ -62,11 +62,11 @@ def switchover(change: ChangeRequest) -> AcceptedCommand:
     body = body_of(change, required=True)
     if change.snapshot.decision is not None:
         cluster_of(change)
-    if body.get("site") not in (None, ""):  # to ignore it could move the primary to another site than the one meant
-        raise Refused(400, "site is not supported: name a candidate instead")
     leader = json_values.name(body.get("leader"))
     candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
     checked: dict[str, object] = {"leader": leader, "candidate": candidate}
+    if candidate is None and (site := json_values.name(body.get("site"))):
+        checked["site"] = site
     checked |= {key: True for key in ("allow_slot_loss", "allow_hazard") if flag(body, key)}
     if at := body.get("scheduled_at"):
         return accepted(change, {**checked, "scheduled_at": at})

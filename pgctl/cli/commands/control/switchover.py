@@ -10,11 +10,11 @@ from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover import SwitchoverResult
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import failover_checks
+from pgctl.model import failover_checks, sites
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import cautions, of_switchover, switchover_steps
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 
 @options.command("switchover")
@@ -33,6 +33,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
     help="The new leader.  [default: the most advanced standby]",
     shell_complete=choices.members,
 )
+@click.option("--site", metavar="NAME", help="Make the best standby in this site the new leader.")
 @click.option("--allow-slot-loss", is_flag=True, help="Accept a candidate on which logical slots are not ready.")
 @click.option("--allow-hazard", is_flag=True, help="Accept a candidate with a hazard, such as a missing locale or library.")
 @options.scheduled
@@ -45,6 +46,7 @@ def switchover(
     member_argument: str | None,
     leader: str | None,
     candidate: str | None,
+    site: str | None,
     scheduled: str | None,
     allow_slot_loss: bool,
     allow_hazard: bool,
@@ -58,9 +60,13 @@ def switchover(
     """
     at = times.parse(scheduled, context.local_time())
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
+    if site is not None and candidate is not None:
+        raise UsageError("--site and a candidate exclude each other", hint="Name either the site or the member.")
+    if site == "":
+        raise UsageError("--site needs the name of a site")
     found = context.read_cluster(cluster)
     request = FailoverRequest(
-        leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard
+        leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard, site=site
     )
     return _request(context, found, request, "switchover", **how)
 
@@ -98,21 +104,28 @@ def _request(
     statuses = (
         member_operations.try_cluster(context, cluster) if is_planned else member_operations.ask_cluster(context, cluster)
     )
+    # A scheduled switchover to a site gets its candidate only when it is due. Its forecast is for the present best one.
+    as_of_now = sites.with_candidate(cluster, request, statuses)
+    if request.scheduled_at is None:
+        request = as_of_now
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=context.own_words
     )
-    dangers = failover_checks.dangers(cluster, request, statuses)
+    dangers = failover_checks.dangers(cluster, as_of_now, statuses)
     if dangers and context.own_words and is_planned:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
     context.warn(*cautions(cluster, request), *dangers)
+    if request.site is not None:
+        chosen = f"The leader chooses a standby in site {request.site} when the switchover is due"
+        context.print_message(f"{chosen}. At present that would be {as_of_now.candidate}.")
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
-        return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, request, statuses, action)))
+        return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, as_of_now, statuses, action)))
     at = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:
-        expected = of_switchover(cluster, request, statuses, action)
-        lines = (*switchover_steps(cluster, request, statuses), *forecast.costs(expected))
+        expected = of_switchover(cluster, as_of_now, statuses, action)
+        lines = (*switchover_steps(cluster, as_of_now, statuses), *forecast.costs(expected))
         forecast.confirm(context, cluster, f"{action.capitalize()} {cluster.scope}{at}?", *lines)
     context.sent_requests.append(f"{action} of {cluster.scope}{at}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
