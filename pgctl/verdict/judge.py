@@ -14,9 +14,10 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_span
-from pgctl.verdict import checks, promotion, proxies, scheduled
+from pgctl.verdict import checks, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
+from pgctl.verdict.sites import SiteLoss
 
 COMMITS = "Commits"
 """This label marks the line that says that commits have only one copy."""
@@ -65,6 +66,7 @@ class Verdict(NamedTuple):
     problems: tuple[Finding, ...] = ()
     risks: tuple[Finding, ...] = ()
     advice: tuple[Finding, ...] = ()
+    site_losses: tuple[SiteLoss, ...] = ()
 
     @property
     def headline(self) -> str:
@@ -93,15 +95,19 @@ def judge(reading: Reading) -> Verdict:
     table = checks.merged(check for extension in feature_extensions for check in extension.checks)
     findings = checks.evaluate(table, reading)
     problems, risks, advice = (tuple(finding for impact, finding in findings if impact is wanted) for wanted in Impact)
+    site_losses = sites.losses(reading)
     lines = (
         *_commits_line(reading),
         *scheduled.lines(reading),
         *(line for extension in feature_extensions for line in extension.lines(reading)),
         *_fast_failover_line(reading),
         *_dcs_line(reading),
+        *((f"Site {loss.site}", loss.text) for loss in site_losses),
     )
     # The level and the summary follow from the other fields, so they are filled in last.
-    draft = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
+    draft = Verdict(
+        reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice, site_losses
+    )
     if (why_unknown := _why_writes_unknown(reading, draft.writes)) is not None:
         return _as_unknown(draft, why_unknown)
     level = _level(reading, draft)
@@ -118,6 +124,7 @@ def document(verdict: Verdict) -> dict[str, object]:
         "writes": {"work": verdict.writes.work, "why": verdict.writes.why},
         "failover": {"ready": bool(verdict.failover.candidates), **verdict.failover._asdict()},
         "lines": dict(verdict.lines),
+        **({"sites": [loss._asdict() for loss in verdict.site_losses]} if verdict.site_losses else {}),
         "findings": [{**finding._asdict(), "impact": impact} for impact, findings in by_impact for finding in findings],
     }
 

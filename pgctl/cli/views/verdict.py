@@ -1,6 +1,6 @@
 """The verdict as `pgctl status` shows it: on one screen, for programs, or as the line of a Nagios plugin."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Table
@@ -8,6 +8,7 @@ from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import lsn as lsns
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.escapes import escape
 from pgctl.primitives.units import show_bytes, show_count, show_seconds
 from pgctl.verdict import judge
 from pgctl.verdict.checks import Finding
@@ -57,18 +58,29 @@ def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     """Returns the verdict, the members, and the most urgent findings."""
     found = members(reading)
     labelled = (("Failover", verdict.failover.text), *verdict.lines)
-    cells = tuple((line.name, line.role, line.state, _lag(line)) for line in found)
-    table = [Table(("Member", "Role", "State", "Lag"), cells, frozenset({3}))] if found else []
+    site_of = {str(member.name): member.site for member in reading.known.members if member.site} if reading.known else {}
+    table = [_table(found, site_of)] if found else []
     shown = verdict.needs_person[:_MOST_FINDINGS]
     rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
     more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
     head = (verdict.headline, *(f"{label + ':':<10} {text}" for label, text in labelled))
     pretty: tuple[Table | str, ...] = (*head, *table, *fixes(shown), *more)
     rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
-    value = judge.document(verdict) | {"members": [line._asdict() for line in found]}
+    documents = [line._asdict() | ({"site": site_of[line.name]} if line.name in site_of else {}) for line in found]
+    value = judge.document(verdict) | {"members": documents}
     code = ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
     code = reading.store_error.exit_code if reading.store_error else code
     return CommandOutput(pretty, Table(("cluster", "level", *MemberLine._fields), rows), value, code=code)
+
+
+def _table(lines: Iterable[MemberLine], site_of: Mapping[str, str]) -> Table:
+    """Returns the table of members. It begins with their sites if any member has one."""
+    headings = ("Member", "Role", "State", "Lag")
+    rows = {line.name: (line.name, line.role, line.state, _lag(line)) for line in lines}
+    if not site_of:
+        return Table(headings, tuple(rows.values()), frozenset({3}))
+    with_sites = tuple((escape(site_of.get(name, "")), *row) for name, row in rows.items())
+    return Table(("Site", *headings), with_sites, frozenset({4}))
 
 
 def fixes(findings: Iterable[Finding]) -> list[str]:

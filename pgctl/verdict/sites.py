@@ -1,0 +1,116 @@
+"""Judges for each site whether the cluster would survive its loss. Pure.
+
+The cluster survives if it accepts writes again without an operator. That needs a quorum of etcd's members, and a primary.
+If the primary is in the lost site, the election is held without the members there.
+"""
+
+from collections.abc import Iterator, Mapping, Set
+from typing import NamedTuple
+
+from pgctl.model import failover_outcome, health, sites, sync_eligibility
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_outcome import Outcome
+from pgctl.model.peer_status import PeerStatus
+from pgctl.verdict.reading import Reading
+
+
+class SiteLoss(NamedTuple):
+    """This is what the loss of one site would do to the cluster now. The fields are those of JSON and YAML."""
+
+    site: str
+    survived: bool | None
+    """The cluster would accept writes again by itself. None means that this is not known."""
+    lossless: bool
+    """The primary afterwards is known to have every acknowledged commit."""
+    text: str
+
+
+def losses(reading: Reading) -> tuple[SiteLoss, ...]:
+    """Returns what the loss of each site would do. It returns nothing without sites, or without a leader that runs."""
+    cluster = reading.cluster
+    site_of = sites.by_host(cluster) if cluster is not None else {}
+    if cluster is None or not site_of:
+        return ()
+    leader = reading.statuses.get(cluster.leader_name or "")
+    if leader is None or not leader.reachable:
+        return ()
+    hosts = {*(member.name for member in cluster.members), *(vote.name for vote in reading.votes)}
+    names = sorted({site for host, site in site_of.items() if host in hosts})
+    if unplaced := _without_site(reading, cluster, site_of):
+        text = f"it is unknown whether the cluster survives its loss, because no site is known for {', '.join(unplaced)}"
+        return tuple(SiteLoss(site, None, False, text) for site in names)
+    return tuple(_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in names)
+
+
+def _without_site(reading: Reading, cluster: Cluster, site_of: Mapping[str, str]) -> list[str]:
+    """Returns the hosts that count for the cluster now, and could be in any site."""
+    members = {str(member.name) for member in cluster.members}
+    etcd_members = {vote.name for vote in reading.votes if not vote.problem}
+    return sorted((members | etcd_members) - site_of.keys())
+
+
+def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> SiteLoss:
+    """Returns what happens if the `lost` hosts, which are those of the site, fail at once."""
+    leader = cluster.leader_name or ""
+    obstacles = list(_of_etcd(reading, lost))
+    if leader in lost:
+        unreachable = {name: PeerStatus(name, reachable=False) for name in lost if name != leader}
+        outcome = failover_outcome.if_leader_fails(cluster, {**reading.statuses, **unreachable})
+        obstacles += _of_failover(cluster, outcome, lost)
+        next_leader = outcome.candidates[0] if outcome.candidates else None
+        lossless = outcome.lossless
+        commits = "with every acknowledged commit" if lossless else "but the last commits may be lost"
+        result = f"{next_leader} takes over, {commits}"
+    else:
+        next_leader = leader
+        lossless = True
+        result = f"{leader} remains the leader"
+    if next_leader is not None and _commits_would_wait(reading, cluster, {*lost, next_leader}):
+        obstacles.append("commits would wait, because synchronous_mode_strict is on and no standby would be left")
+    if obstacles:
+        return SiteLoss(site, False, False, f"the cluster does not survive its loss: {', and '.join(obstacles)}")
+    # The members of a DCS are known only if it is the etcd that `pgctl setup` runs.
+    condition = "" if reading.votes else " if the DCS keeps its quorum"
+    return SiteLoss(site, True, lossless, f"the cluster survives its loss{condition}: {result}")
+
+
+def _of_etcd(reading: Reading, lost: Set[str]) -> Iterator[str]:
+    left = sum(not vote.problem and vote.name not in lost for vote in reading.votes)
+    if reading.votes and left <= len(reading.votes) // 2:
+        yield f"etcd would have no quorum with {left} of its {len(reading.votes)} members"
+
+
+def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator[str]:
+    """Yields why no member of another site would be promoted."""
+    if cluster.settings.pause:
+        yield "there is no automatic failover in maintenance mode"
+    elif cluster.alarms:
+        yield cluster.alarms[0].problem
+    if outcome.candidates:
+        return
+    elsewhere = {name: blocker for name, blocker in sorted(outcome.blockers.items()) if name not in lost}
+    if not elsewhere:
+        yield "no other site has a standby"
+    elif cluster.synchronous and _copies_outside(cluster, lost) < 1:
+        yield "a commit may have no copy in another site"
+    else:
+        reasons = "; ".join(f"{name} {blocker.text}" for name, blocker in elsewhere.items() if blocker)
+        yield f"no standby in another site could take over ({reasons})"
+
+
+def _copies_outside(cluster: Cluster, lost: Set[str]) -> int:
+    """Returns how many other standbys than the `lost` ones are certain to have each acknowledged commit.
+
+    With `ANY n` the lost standbys may have been the first to confirm, so each of them takes the place of one copy.
+    """
+    confirmations = len(cluster.sync.standbys) - cluster.sync.quorum
+    return confirmations - sum(cluster.sync.is_standby(name) for name in lost)
+
+
+def _commits_would_wait(reading: Reading, cluster: Cluster, no_standbys: Set[str]) -> bool:
+    """Returns whether strict mode would find no synchronous standby among the members that are not named."""
+    if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
+        return False
+    others = (member for member in cluster.members if member.name not in no_standbys)
+    streaming = (member for member in others if health.is_streaming(member) and reading.statuses[member.name].reachable)
+    return not any(sync_eligibility.may_be_synchronous(member) for member in streaming)
