@@ -7,7 +7,7 @@ from pgctl.config.layout import Layout
 from pgctl.config.sections import StoreSection
 from pgctl.model import addresses, settings
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import defaults, yaml_edit
+from pgctl.setup import defaults, placement, yaml_edit
 from pgctl.setup.yaml_edit import inline
 
 Section = Mapping[str, Any]
@@ -180,11 +180,13 @@ def peer_url(address: str) -> str:
 
 
 def for_host(text: str, name: str, address: str) -> str:
-    """Adapts another member's file for this host. Keeps the comments and all else except `bootstrap`. Raises ConfigError.
+    """Adapts another member's file for this host. Raises ConfigError.
 
-    A joining host must not create a new cluster if the DCS loses everything.
+    It keeps the comments and all else, except that member's site, tags and delay, and `bootstrap`. A joining host must not
+    create a new cluster if the DCS loses everything.
     """
     text = yaml_edit.put(yaml_edit.put(text, ("name",), name), ("bootstrap",), None)
+    text = placement.remove(text)
     for part, port in (("restapi", REST_PORT), ("postgresql", 5432)):
         place = addresses.split(str(section(text, part).get("connect_address") or ""), port)
         if place is None:

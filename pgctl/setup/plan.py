@@ -15,6 +15,7 @@ from pgctl.setup.steps import Command, File, Step, psql, systemctl
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")
 START_AGENT = systemctl("enable", "--now", "pgctl-agent")
+RELOAD_AGENT = systemctl("try-reload-or-restart", "pgctl-agent")
 _ETCD = "/usr/local/bin/etcd"
 """This path comes before Debian's etcd in the search path."""
 _SPACE_FOR_ETCD = 200 * 1024**2
@@ -127,7 +128,7 @@ def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -
         answers,
         File(layout.etcd, etcd),
         File(layout.configuration, configuration.with_store_hosts(text, (own,))),
-        systemctl("try-reload-or-restart", "pgctl-agent"),
+        RELOAD_AGENT,
     )
 
 

@@ -34,9 +34,9 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     context.sent_requests.append(action)
     result = member_operations.send_to_any(context, cluster, "PATCH", schema.CONFIG, patch)
     if result is None:
-        return _write(context, cluster, patch, "no agent answered")
+        return write(context, cluster, patch, "no agent answered")
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
-        return _write(context, cluster, patch, f"{result.member} has no restapi.authentication")
+        return write(context, cluster, patch, f"{result.member} has no restapi.authentication")
     if result.outcome is not RequestOutcome.DONE:
         raise PgctlError(f"{result.member} refused", detail=result.text)
     return ""
@@ -78,7 +78,8 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
     return tuple(sentences)
 
 
-def _write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:
+def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:
+    """Merges `patch` into the settings in the DCS itself. `why` says why no agent does that."""
     if cluster.config is None:  # the patch would become all settings, and replace the members' copies
         raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
     document, _ = merge.patch_settings(cluster.config, dict(patch))

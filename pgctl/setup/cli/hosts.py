@@ -11,7 +11,7 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
-from pgctl.model import addresses
+from pgctl.model import addresses, health
 from pgctl.model.member import State
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
@@ -27,6 +27,7 @@ _POLL_INTERVAL = Seconds(1.0)
 
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
 address = click.option("--address", metavar="ADDRESS", help="Where the other hosts reach this one.")
+site = click.option("--site", metavar="NAME", help="The rack, room or availability zone that this host is in.")
 etcd = click.option(
     "--etcd",
     type=click.Path(exists=True, dir_okay=False, executable=True, resolve_path=True),
@@ -98,6 +99,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
     """Waits until the member's server is the primary, or streams from it. Raises PgctlError.
 
     A clone or a replay may take any time while it advances. A clone that fails and begins again shows nothing new.
+    A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
     """
     deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
     while context.clock.now() < deadline:
@@ -110,7 +112,8 @@ def wait_until_up(context: CommandContext, name: str) -> None:
             continue
         seen = member.state or ""
         context.print_progress("PostgreSQL", seen)
-        if seen == State.RUNNING and (cluster.leader_name == name or member.replication_state == "streaming"):
+        is_leader = seen == State.RUNNING and cluster.leader_name == name
+        if is_leader or health.is_streaming(member) or health.catches_up_later(member):
             return
         job = member_operations.job(member_operations.explain(context, member)[0])
         context.print_status(job or "")

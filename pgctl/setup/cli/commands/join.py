@@ -4,14 +4,18 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
-from pgctl.model import memory_limits
+from pgctl.model import memory_limits, sites
+from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, StoreUnreachable, UsageError
-from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
+from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, placement, plan
 from pgctl.setup.cli import first_host, hosts, proxies
+from pgctl.setup.facts import Host
 from pgctl.setup.next_host import Newcomer
-from pgctl.setup.steps import File
+from pgctl.setup.placement import Placement
+from pgctl.setup.steps import Call, File
 
 _CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
 
@@ -22,6 +26,19 @@ _CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
 @click.option("--witness", is_flag=True, help="Make this host only an etcd member: it gets no server and no data.")
 @hosts.name
 @hosts.address
+@hosts.site
+@click.option(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    help="Give this member a tag, such as nofailover or sync_priority=2. May be repeated.",
+)
+@click.option(
+    "--delay",
+    metavar="TIME",
+    help="Replay each commit so much later, such as 1h. Also sets the tags nofailover, nosync and noloadbalance.",
+)
 @hosts.etcd
 @hosts.yes
 @hosts.dry_run
@@ -32,6 +49,9 @@ def join(
     witness: bool,
     name: str | None,
     address: str | None,
+    site: str | None,
+    tags: tuple[str, ...],
+    delay: str | None,
     etcd: str | None,
     yes: bool,
     dry_run: bool,
@@ -41,6 +61,9 @@ def join(
     HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
     If a run is interrupted, the next one continues it.
     """
+    placed = placement.read(site, tags, delay)
+    _check_witness(placed, witness=witness)
+    context.warn(*placement.misspelt_tags(placed))
     hosts.act_as_owner()
     shown, here, layout = next_host.read_token(token), hosts.read_host(context, etcd), hosts.LAYOUT
     chosen = hosts.member_name(name, here)
@@ -52,7 +75,7 @@ def join(
         )
     own = hosts.own_address(address, here) if address else contact.own_address(member)
     if dry_run:
-        _print_plan(context, Newcomer(chosen, own, witness), member)
+        _print_plan(context, Newcomer(chosen, own, witness), member, placed)
         return
     text = hosts.own_file("join another one")
     if text is None:
@@ -68,9 +91,11 @@ def join(
         asked, own = own if address else None, first_host.read_member(text).address
         if asked not in (None, own) or name not in (None, chosen):
             raise UsageError(f"this host is {chosen} at {own} already", hint="To change that, run `pgctl leave` first.")
+    _check_witness(placed, witness=not configuration.section(text, "postgresql"))
     context.print_message(f"{chosen} ({own}) joins {scope}")
     hosts.use_file_of_agent(context)
     if configuration.section(text, "postgresql"):
+        text = _write_placement(text, placed)
         _check_proxies(context)
     host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
@@ -79,18 +104,54 @@ def join(
         etcd_program.check(chosen, configuration.section(text, "etcd3"), context.clock)
         members = next_host.join_etcd(chosen, own, layout, context.clock, via=member)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
-    if not configuration.section(text, "postgresql"):
-        return
+    if configuration.section(text, "postgresql"):
+        _start_server(context, text, here, placed.delay)
+    elif placed.site is not None:
+        _record_witness_site(context, chosen, placed.site)
+
+
+def _check_witness(placed: Placement, *, witness: bool) -> None:
+    """Raises UsageError if a witness is given options that only a server can have."""
+    if witness and placed.tags:
+        raise UsageError("a witness has no server, so it takes neither --tag nor --delay")
+
+
+def _write_placement(text: str, placed: Placement) -> str:
+    """Writes the site, tags and delay into this host's file, and returns its text. An agent that runs takes them up."""
+    changed = placement.write(text, placed)
+    if placed.site or placed.tags:
+        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, changed), plan.RELOAD_AGENT])
+    return changed
+
+
+def _start_server(context: CommandContext, text: str, here: Host, delay: str | None) -> None:
+    """Starts the agent with the configuration `text`, and waits until its server follows the leader."""
+    _, name = configuration.names(text)
     cluster = context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
+    _warn_of_site(context, cluster, name, placement.site_in(text))
     sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
     sizes |= json_values.fields(configuration.section(text, "postgresql").get("parameters"))
     if too_large := list(memory_limits.too_large(sizes, here.memory)):
-        hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {layout.configuration}."
+        hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {hosts.LAYOUT.configuration}."
         raise ConfigError(f"the cluster has {too_large[0]}", hint=f"{hint} {hosts.CONTINUE}")
     proxies.install(context, proxies.Wanted())  # before this server can become the primary
-    host.Worker(layout).run([plan.START_AGENT])
-    hosts.wait_until_up(context, chosen)
-    context.print_message(f"{chosen} streams from the leader. `pgctl list` shows the cluster.")
+    host.Worker(hosts.LAYOUT).run([plan.START_AGENT])
+    hosts.wait_until_up(context, name)
+    follows = "streams from the leader" if delay is None else f"follows the leader with a delay of {delay}"
+    context.print_message(f"{name} {follows}. `pgctl list` shows the cluster.")
+
+
+def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
+    """Stores a witness's site in the cluster's settings, directly in the DCS: a witness has no password for the agents."""
+    cluster = context.read_cluster(journal=False)
+    _warn_of_site(context, cluster, name, site)
+    if cluster.settings.witness_sites.get(name) != site:
+        settings_operations.write(context, cluster, {"witness_sites": {name: site}}, "a witness has no agent")
+
+
+def _warn_of_site(context: CommandContext, cluster: Cluster, name: str, site: str | None) -> None:
+    others = (other for host_name, other in sites.by_host(cluster).items() if host_name != name)
+    context.warn(*placement.site_warnings(site, others))
 
 
 def _check_proxies(context: CommandContext) -> None:
@@ -106,21 +167,23 @@ def _check_proxies(context: CommandContext) -> None:
         context.close()  # the hosts of etcd are about to change
 
 
-def _print_plan(context: CommandContext, new: Newcomer, member: str) -> None:
+def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Placement) -> None:
     """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
     layout, (name, address, witness) = hosts.LAYOUT, new
     files = (layout.ca_certificate, layout.certificate, *(() if witness else (layout.ca_key,)))
     theirs = f"(from {member}, which signs this host's certificate)"
     peers = {"OTHERS": "...", name: configuration.peer_url(address)}
+    own_lines = "" if witness else placement.as_lines(placed)
+    record_site = (Call(f"record the site {placed.site} in the setting witness_sites", lambda: None),) if placed.site else ()
     hosts.print_steps(
         context,
         (
             ca.request_certificate(layout, name),
             *(File(path, theirs) for path in files),
-            File(layout.configuration, f"(that of {member}, with the name {name} and the address {address})"),
+            File(layout.configuration, f"(that of {member}, with the name {name} and the address {address}){own_lines}"),
             File(layout.etcd, configuration.etcd_file(name, address, peers, layout)),
             plan.READ_UNITS,
             plan.START_ETCD,
-            *(() if witness else (plan.START_AGENT,)),
+            *(record_site if witness else (plan.START_AGENT,)),
         ),
     )

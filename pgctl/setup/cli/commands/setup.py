@@ -14,7 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
 from pgctl.model import health
-from pgctl.setup import configuration, defaults, host, plan
+from pgctl.setup import configuration, defaults, host, placement, plan
 from pgctl.setup.cli import applications, first_host, hosts, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.steps import Call
@@ -30,6 +30,7 @@ _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
 @click.option("--cluster", "scope", default="prod", show_default=True, metavar="NAME", help="Name of the cluster.")
 @hosts.name
 @hosts.address
+@hosts.site
 @click.option("--port", type=click.IntRange(1, 65535), default=5432, show_default=True, help="Port of PostgreSQL.")
 @click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
 @click.option("--version", type=int, metavar="MAJOR", help="Version of PostgreSQL.  [default: the newest installed]")
@@ -61,6 +62,7 @@ _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
 @hosts.dry_run
 def setup(
     context: CommandContext,
+    site: str | None,
     database: str | None,
     networks: tuple[str, ...],
     fast_failover: bool | None,
@@ -73,8 +75,9 @@ def setup(
 
     The host gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the
     next hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
-    --network, or to change the proxies or --fast-failover of all hosts.
+    --network, to change the proxies or --fast-failover of all hosts, or to change the --site of this one.
     """
+    placed = placement.read(site)
     front = proxies.take(wanted)
     origin: Origin = _ORIGINS.take(context, wanted)
     hosts.act_as_owner()
@@ -87,6 +90,7 @@ def setup(
         proxies.check(front, new_cluster=text is None)
     if text and (wanted["version"] or wanted["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
+    agent_may_run = text is not None
     origin.choose(wanted, text)
     origin.check_proxies(front, new_cluster=text is None)
     if text:
@@ -98,8 +102,10 @@ def setup(
         member = origin.member(member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks)))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
-    text = origin.configure(member, text)
+    text = origin.configure(member, placement.write(text, placed))
     steps = origin.steps(plan.first_host(member, here, hosts.LAYOUT, text), shown=dry_run)
+    if site is not None and agent_may_run:
+        steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
         hosts.print_steps(context, (*steps, *proxies.planned(front, text), *_fast_failover(context, fast_failover)))
         return
@@ -142,6 +148,8 @@ def setup(
     context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
+    if site is not None:
+        context.print_message("\nAdd --site NAME to each line, with the site of that host.")
 
 
 def _fast_failover(context: CommandContext, wanted: bool | None) -> tuple[Call, ...]:
