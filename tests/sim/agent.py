@@ -50,7 +50,7 @@ class PromiseFile:
 
 def configuration(node: Any) -> Configuration:
     return Configuration(
-        AgentSection(node.name, node.scope, tags=node.tags),
+        AgentSection(node.name, node.scope, tags=node.tags, site=node.world.record.sites.get(node.name)),
         StoreSection("etcd3"),
         RestSection("localhost", connect_address=f"{node.name}:8008"),
         CtlSection(),

@@ -82,6 +82,8 @@ class Plan:
     """Who makes the cluster; by default the seed says so. With seed 1 it is b."""
     asks_status: bool = False
     """Whether `pgctl status` is taken and judged. That costs time, and changes nothing in the history."""
+    sites: tuple[tuple[str, str], ...] = ()
+    """Each of these members is in that site."""
 
     @property
     def rows(self) -> list[modes.Row]:

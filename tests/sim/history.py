@@ -100,6 +100,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
     world.record.nofailover = frozenset({plan.nofailover} - {""})
     world.record.beside = frozenset(plan.beside)
     world.record.nosync = frozenset(name for name, tag, _ in plan.tags if tag == "nosync")
+    world.record.sites = dict(plan.sites)
     world.voters = plan.voters
     nodes = {}
     for name in plan.members:

@@ -38,6 +38,8 @@ ODD: dict[float, tuple[str, object]] = {
 """Settings that cannot be taken as written, by an act's number."""
 PATIENCE = Seconds(60.0)
 """Seconds that the operator waits for an answer."""
+BY_NAME = 5.0
+"""The number of an act whose switchover names a member even if that has a site."""
 WRITTEN = 8.0
 """The number of an act whose switchover or failover is written into the DCS, unchecked, as by `patronictl`."""
 
@@ -111,14 +113,20 @@ class Operator:
             return
         at = request.scheduled_at
         body = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at and at.isoformat()}
+        body |= {"site": request.site} if request.site else {}
         self._send(answering[0], "POST", schema.SWITCHOVER if request.switchover else schema.FAILOVER, body)
 
     def _switch(self, act: Act, node: Node, at: datetime | None = None) -> bool:
-        """To the member that is struck; where that one leads, to whoever is fit. Without a leader it would be a failover."""
+        """To the member that is struck, or mostly to its site if it has one; where that one leads, to whoever is fit.
+
+        Without a leader it would be a failover.
+        """
         leader = self.leader
         if leader is None:
             return False
-        self._ask_for(act, FailoverRequest(leader, node.name if node.name != leader else None, at))
+        site = None if act.number == BY_NAME else self._world.record.sites.get(node.name)
+        candidate = None if site or node.name == leader else node.name
+        self._ask_for(act, FailoverRequest(leader, candidate, at, site=site))
         return True
 
     def _upgrade(self, way: str = IN_PLACE, *, keep: bool = False) -> bool:

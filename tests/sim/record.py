@@ -373,6 +373,7 @@ class Record:
     beside: frozenset[Mode] = frozenset()
     """Modes whose settings are in force as well."""
     nosync: frozenset[str] = frozenset()
+    sites: dict[str, str] = field(default_factory=dict)
 
     @property
     def modes(self) -> frozenset[Mode]:

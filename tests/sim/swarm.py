@@ -17,6 +17,9 @@ SETUP_TTL = 9.0
 REPLICATION = (Mode.SYNCHRONOUS, Mode.SYNCHRONOUS, Mode.QUORUM, Mode.QUORUM, Mode.ASYNCHRONOUS)
 CHANCES = {Mode.FAILSAFE: 0.6, Mode.STRICT: 0.3, Mode.LOGICAL: 0.15}
 TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_priority", 2), ("noloadbalance", True))
+FIRST_WITH_SITES = 1000
+"""Earlier seeds have no sites, because tests rely on what they play."""
+SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True)
 
 
@@ -61,8 +64,22 @@ STORIES = (
 def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     """The plan of a seed in any mode."""
     if mode is Mode.FAST:
-        return draw_with_probes(seed, more)
-    return draw(seed, more) if mode is Mode.SWARM else generators.draw(seed, mode, more=more)
+        return in_sites(seed, draw_with_probes(seed, more))
+    return in_sites(seed, draw(seed, more)) if mode is Mode.SWARM else generators.draw(seed, mode, more=more)
+
+
+def in_sites(seed: int, plan: Plan) -> Plan:
+    """Every other cluster has sites, which a member may lack. One in three of these loses all hosts of a site at once."""
+    rng = random.Random(f"sites {seed}")
+    if seed < FIRST_WITH_SITES or rng.random() < 0.5:
+        return plan
+    sites = tuple((name, rng.choice(SITES)) for name in plan.members if rng.random() < 0.9)
+    acts = list(plan.acts)
+    if rng.random() < 1 / 3:
+        lost_site = rng.choice(SITES)
+        outage = Act(rng.uniform(5, generators.SPAN), "lose host", "", rng.choice(generators.LASTING))
+        acts += [replace(outage, member=name) for name, site in sites if site == lost_site]
+    return replace(plan, sites=sites, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 
 def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:

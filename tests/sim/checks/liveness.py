@@ -54,12 +54,22 @@ def commits_return(record: Record) -> Seen:
 
 
 def sync_is_full(record: Record) -> Seen:
-    """`/sync` lists as many standbys as are asked for. In quorum mode it lists at least all that may be promoted."""
+    """`/sync` lists as many standbys as are asked for. In quorum mode it lists at least all that may be promoted.
+
+    With sites it may leave out the primary's neighbours. Unless a fault has made a standby slow, the neighbours that it
+    lists are then too few to confirm a commit.
+    """
     assert record.end is not None
     others = {server.member for server in record.end.servers if not server.writable} - record.nosync
     wanted = most = min(len(others), record.count)
+    sync = record.end.sync
+    home = record.sites.get(sync.leader)
+    remote = {name for name in others - record.nofailover if home and record.sites.get(name, home) != home}
     if record.mode is Mode.QUORUM:
-        wanted, most = max(wanted, len(others - record.nofailover)), len(others)
+        wanted, most = max(wanted, len(remote or others - record.nofailover)), len(others)
+    only_requests = all(event.order for event in record.events if isinstance(event, ActBegan))
+    if remote and only_requests and len(remote & {*sync.standbys}) <= sync.quorum:
+        yield f"/sync is {sync}, so a commit may have no copy outside the site {home}"
     if not record.end.sync.active or not wanted <= len(record.end.sync.standbys) <= most:
         yield f"/sync is {record.end.sync}, {wanted} standbys were asked for"
     yield HELD

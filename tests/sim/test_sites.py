@@ -1,0 +1,66 @@
+"""Clusters whose members are in several sites: the loss of a site, and a switchover to one."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.sim import swarm
+from tests.sim.generators import FIVE, Act, Plan
+from tests.sim.history import run
+from tests.sim.modes import Mode
+from tests.sim.record import WritesBegan
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+
+SITES = (("a", "east"), ("b", "east"), ("c", "west"), ("d", "west"), ("e", "north"))
+SPREAD = Plan(9.0, "", (), Mode.QUORUM, 1, after=1.0, members=FIVE, voters=FIVE, first="a", sites=SITES)
+LOSE_EAST = (Act(5, "lose host", "a", 30), Act(5, "lose host", "b", 30))
+
+
+def primaries(outcome, until=float("inf")):
+    return [event.member for event in outcome.record.events if isinstance(event, WritesBegan) and event.at < until]
+
+
+def promoted_without_east(outcome):
+    """Returns the members that were promoted before the hosts of the site east came back."""
+    back_at = min(event.until for event in outcome.record.events if getattr(event, "kind", "") == "lose host")
+    return primaries(outcome, back_at)[1:]
+
+
+@pytest.mark.parametrize("mode", [Mode.QUORUM, pytest.param(Mode.SYNCHRONOUS, marks=pytest.mark.slow)])
+def test_another_site_takes_over_with_every_commit(mode):
+    outcome = run(1, replace(SPREAD, mode=mode, acts=LOSE_EAST))
+    assert not outcome.violations, shorter(outcome)
+    assert promoted_without_east(outcome) in (["c"], ["d"], ["e"])
+
+
+@pytest.mark.slow
+def test_without_sites_the_same_loss_leaves_no_primary():
+    """`ANY 1` over all standbys may have been satisfied by b alone."""
+    outcome = run(1, replace(SPREAD, acts=LOSE_EAST, sites=()))
+    assert not outcome.violations, shorter(outcome)
+    assert promoted_without_east(outcome) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", [Mode.QUORUM, Mode.SYNCHRONOUS, Mode.ASYNCHRONOUS])
+@pytest.mark.parametrize("kind", ["switchover", "scheduled switchover"])
+@pytest.mark.parametrize(("member", "expected"), [("e", "e"), ("a", "b")], ids=["another site", "its own site"])
+def test_a_switchover_goes_to_the_site(mode, kind, member, expected):
+    outcome = run(1, replace(SPREAD, mode=mode, acts=(Act(5, kind, member, number=15.0),), after=30.0))
+    assert not outcome.violations, shorter(outcome)
+    assert primaries(outcome) == ["a", expected]
+
+
+def test_only_later_seeds_of_the_swarm_have_sites():
+    assert all(swarm.plan(seed, Mode.SWARM) == swarm.draw(seed) for seed in range(60))
+    later = [swarm.plan(swarm.FIRST_WITH_SITES + seed, Mode.SWARM) for seed in range(20)]
+    assert {bool(plan.sites) for plan in later} == {True, False}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [seed for seed in range(1000, 1040) if swarm.plan(seed, Mode.SWARM).sites])
+def test_no_seed_with_sites_breaks_an_invariant(seed):
+    outcome = run(seed, mode=Mode.SWARM)
+    assert not outcome.violations, shorter(outcome)
