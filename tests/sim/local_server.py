@@ -288,7 +288,14 @@ class LocalServer:
             raise ServerError("the server did not come up")
 
     def promote(
-        self, *, timeline: int, lsn: object, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: object
+        self,
+        *,
+        timeline: int,
+        lsn: object,
+        deadline: Instant,
+        point_of_no_return: Callable[[], bool],
+        held_up: object,
+        on_open: object,
     ) -> int:
         self.require(Operation.PROMOTE)
         self.need_disk_space()

@@ -363,6 +363,7 @@ class FakeServer(Server):
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: Callable[[], None],
+        on_open: Callable[[], None],
     ) -> int:
         self._do("pre_promote")
         if not point_of_no_return():
