@@ -1,65 +1,65 @@
 # The configuration of one pgctl member. Keys that are commented out may be set as well.
 # Instead of etcd3 the distributed configuration store (DCS) may be one of: consul, etcd, kubernetes, sqlite, zookeeper.
-# All members have the same file, but for `name` and their own addresses: passwords are the same everywhere.
+# All members have the same file, including the passwords. Only `name` and the member's own addresses differ.
 
-scope: prod  # name of the cluster
-# namespace:  # first part of the keys' path in the DCS
-name: node1  # name of this member, unique in the cluster
+scope: prod  # the name of the cluster
+# namespace:  # the first part of the path of the cluster's keys in the DCS
+name: node1  # the name of this member, which must be unique in the cluster
 # site:  # rack, room or availability zone of this host
 
 # log:
-  # type:  # plain or json
-  # level:  # DEBUG, INFO, WARNING, ERROR or CRITICAL
-  # traceback_level:  # level from which tracebacks are shown: ERROR or DEBUG
-  # format:  # format of a line; for json a list of field names
-  # dateformat:  # format of times, as strftime has it
-  # static_fields:  # fields added to each json record
-  # dir:  # directory for the file pgctl.log; without it, standard error
-  # mode:  # mode of the log file, octal
-  # file_num:  # old log files to keep
-  # file_size:  # size of a log file in bytes before it is rotated
-  # loggers:  # levels of single loggers
-  # deduplicate_heartbeat_logs:  # leave out a line that repeats the last
+  # type:  # the kind of log, plain or json
+  # level:  # the lowest level that is logged, one of DEBUG, INFO, WARNING, ERROR and CRITICAL
+  # traceback_level:  # the level at which tracebacks are logged, ERROR or DEBUG
+  # format:  # the format of a line; for json, a list of field names
+  # dateformat:  # the format of times, as for strftime
+  # static_fields:  # fields that are added to each json record
+  # dir:  # the directory of the file pgctl.log; by default the log goes to standard error
+  # mode:  # the permissions of the log file, in octal
+  # file_num:  # how many old log files are kept
+  # file_size:  # the size in bytes at which the log file is rotated
+  # loggers:  # the levels of individual loggers
+  # deduplicate_heartbeat_logs:  # do not log a line that repeats the previous one
 
 restapi:
-  listen: 192.0.2.1:8008  # host:port to listen on
-  connect_address: 192.0.2.1:8008  # host:port where other members reach it
-  # certfile:  # server certificate: switches to https
-  # keyfile:  # its key
-  # keyfile_password:  # password of the key
-  # cafile:  # CAs of client certificates
-  # ciphers:  # OpenSSL cipher string
-  # verify_client:  # none, optional or required
-  # allowlist:  # hosts and networks that may change something; all unless said otherwise
-  # allowlist_include_members:  # members may as well
-  # http_extra_headers:  # headers added to each answer
-  # https_extra_headers:  # headers added to each answer over TLS
-  # request_queue_size:  # length of the listener's backlog
-  # server_tokens:  # how much the Server header shows: Original, Minimal or ProductOnly
+  listen: 192.0.2.1:8008  # the host:port on which the REST API listens
+  connect_address: 192.0.2.1:8008  # the host:port at which other members reach this REST API
+  # certfile:  # the server certificate; if it is set, the API uses HTTPS
+  # keyfile:  # the private key of certfile
+  # keyfile_password:  # the password of keyfile
+  # cafile:  # the CAs that sign client certificates
+  # ciphers:  # the allowed ciphers, in OpenSSL's notation
+  # verify_client:  # who needs a client certificate; none for nobody, optional for actions, required for every request
+  # allowlist:  # the hosts and networks that may request actions; by default all may
+  # allowlist_include_members:  # also allow the hosts of the cluster's members
+  # http_extra_headers:  # headers that are added to each answer
+  # https_extra_headers:  # headers that are added to each answer over TLS
+  # request_queue_size:  # how many connections may wait to be accepted
+  # server_tokens:  # how much the Server header reveals, one of Original, Minimal and ProductOnly
   authentication:
-    username: pgctl  # who may change anything; the same on all
-    password: FIXME  # its password; the same on all
-    # previous_password:  # the last one, which counts too while it stands here
+    username: pgctl  # the account that may change everything; it must be the same on all members
+    password: FIXME  # the password of this account; it must be the same on all members
+    # previous_password:  # the previous password, which stays valid while this key is set
   # operator:
-    # username:  # who may send requests, such as a switchover, and not change settings
-    # password:  # its password
-    # previous_password:  # the last one, which counts too while it stands here
+    # username:  # the account that may request actions, such as a switchover, but may not change settings
+    # password:  # the password of this account
+    # previous_password:  # the previous password, which stays valid while this key is set
   reader:
-    username: reader  # who may read; without it every host may
-    password: FIXME  # its password
-    # previous_password:  # the last one, which counts too while it stands here
+    username: reader  # the account that may read; if it is not set, everybody may read
+    password: FIXME  # the password of this account
+    # previous_password:  # the previous password, which stays valid while this key is set
 
 # ctl:
-  # insecure:  # do not verify certificates
-  # cacert:  # CAs of members' certificates; for commands restapi.cafile otherwise
-  # verify:  # ca: who signed members' certificates; full: their host names too, among members as well
-  # certfile:  # client certificate
-  # keyfile:  # its key
-  # keyfile_password:  # password of the key
+  # insecure:  # do not verify the certificates of members
+  # cacert:  # the CAs that sign the members' certificates; without it, the command line uses restapi.cafile
+  # verify:  # with ca, only the signer of a member's certificate is checked; with full, members also check the host name
+  # certfile:  # the client certificate for requests to members
+  # keyfile:  # the private key of certfile
+  # keyfile_password:  # the password of keyfile
   # authentication:
-    # username:  # user for members' APIs; restapi's otherwise
-    # password:  # its password
-    # previous_password:  # the last one, which counts too while it stands here
+    # username:  # the account for requests to members; by default restapi.authentication is used
+    # password:  # the password of this account
+    # previous_password:  # the previous password, which stays valid while this key is set
 
 etcd3:
   # host:
@@ -80,45 +80,45 @@ etcd3:
   # password:
 
 postgresql:
-  listen: 192.0.2.1:5432  # addresses and port the server listens on: addr[,addr...]:port
-  connect_address: 192.0.2.1:5432  # host:port where other members reach this server
-  # proxy_address:  # host:port of a connection pool or proxy in front of this server
+  listen: 192.0.2.1:5432  # the addresses and the port on which the server listens, as addr[,addr...]:port
+  connect_address: 192.0.2.1:5432  # the host:port at which other members reach this server
+  # proxy_address:  # the host:port of a pooler or proxy in front of this server
   data_dir: "/var/lib/postgresql/data"  # the data directory
-  # config_dir:  # where postgresql.conf lives; else where the server has it
-  # config_base_name:  # name of the main configuration file without .conf
-  # bin_dir:  # directory of PostgreSQL's binaries; the search path unless said otherwise
-  # database:  # the database that the agent connects to
+  # config_dir:  # the directory of postgresql.conf; by default the one that the server already uses
+  # config_base_name:  # the name of the main configuration file, without .conf
+  # bin_dir:  # the directory of PostgreSQL's binaries; by default the agent searches PATH
+  # database:  # the database to which the agent connects
   # pgpass:  # the password file that the agent writes for PostgreSQL's binaries
-  # krbsrvname:  # Kerberos service name
-  # use_unix_socket:  # connect to the local server through its socket
-  # use_unix_socket_repl:  # the same for replication connections
-  # custom_conf:  # a file to include instead of the base configuration
-  # parameters:  # server parameters
-  # parameters_primary:  # server parameters of a primary
-  # parameters_replica:  # server parameters of a replica
-  # parameters_standby_leader:  # server parameters of a standby_leader
-  # pg_hba:  # lines of pg_hba.conf
-  # pg_hba_primary:  # lines of pg_hba.conf on a primary
-  # pg_hba_replica:  # lines of pg_hba.conf on a replica
-  # pg_hba_standby_leader:  # lines of pg_hba.conf on a standby_leader
-  # pg_ident:  # lines of pg_ident.conf
-  # pg_ident_primary:  # lines of pg_ident.conf on a primary
-  # pg_ident_replica:  # lines of pg_ident.conf on a replica
-  # pg_ident_standby_leader:  # lines of pg_ident.conf on a standby_leader
-  # recovery_conf:  # recovery settings of standbys
-  # pg_ctl_timeout:  # seconds to wait for the server to start
-  # use_pg_rewind:  # rewind a diverged server instead of cloning it again
+  # krbsrvname:  # the Kerberos service name
+  # use_unix_socket:  # connect to the local server through its Unix socket
+  # use_unix_socket_repl:  # open local replication connections through the Unix socket
+  # custom_conf:  # a file that postgresql.conf includes instead of postgresql.base.conf
+  # parameters:  # parameters of PostgreSQL
+  # parameters_primary:  # parameters that apply only while this member is the primary
+  # parameters_replica:  # parameters that apply only while this member is a replica
+  # parameters_standby_leader:  # parameters that apply only while this member is a standby leader
+  # pg_hba:  # the lines of pg_hba.conf
+  # pg_hba_primary:  # the lines of pg_hba.conf while this member is the primary
+  # pg_hba_replica:  # the lines of pg_hba.conf while this member is a replica
+  # pg_hba_standby_leader:  # the lines of pg_hba.conf while this member is a standby leader
+  # pg_ident:  # the lines of pg_ident.conf
+  # pg_ident_primary:  # the lines of pg_ident.conf while this member is the primary
+  # pg_ident_replica:  # the lines of pg_ident.conf while this member is a replica
+  # pg_ident_standby_leader:  # the lines of pg_ident.conf while this member is a standby leader
+  # recovery_conf:  # the recovery parameters of a standby, such as restore_command
+  # pg_ctl_timeout:  # how many seconds the agent waits for the server to start
+  # use_pg_rewind:  # rewind a server whose data have diverged, instead of cloning it again
   # rewind:  # options for pg_rewind
-  # remove_data_directory_on_rewind_failure:  # clone again when the rewind of diverged data fails; on unless `false`
-  # remove_data_directory_on_diverged_timelines:  # clone again when data has diverged and cannot be rewound; on unless `false`
-  # create_replica_methods:  # how to clone, the first that works
+  # remove_data_directory_on_rewind_failure:  # clone the member again if pg_rewind fails; on unless it is set to `false`
+  # remove_data_directory_on_diverged_timelines:  # clone the member again if its data have diverged and cannot be rewound; on unless it is set to `false`
+  # create_replica_methods:  # the methods by which the agent clones a member; it tries them in turn until one works
   # basebackup:  # options for pg_basebackup
-  # backup_directory:  # where results of pg_basebackup lie, each in a directory of its own
-  # callbacks:  # commands to run when the server's state or role changes
+  # backup_directory:  # the directory with your own backups from pg_basebackup, each in a subdirectory
+  # callbacks:  # the commands that the agent runs when the server's state or role changes
   # pre_promote:  # a command that must succeed before a promotion
-  # before_stop:  # a command to run before the server is stopped
-  # poolers:  # PgBouncers, host:port/database, whose clients wait while the primary moves
-  # bin_name:  # other names of these binaries
+  # before_stop:  # a command that the agent runs before it stops the server
+  # poolers:  # the PgBouncers, as host:port/database, that the agent pauses while the primary moves
+  # bin_name:  # the names of PostgreSQL's binaries, if they are not the usual ones
     # pg_ctl:
     # initdb:
     # pg_controldata:
@@ -126,32 +126,32 @@ postgresql:
     # postgres:
     # pg_isready:
     # pg_rewind:
-  authentication:  # each role may have previous_password, too, which counts while it stands there, and what libpq takes: sslmode,
+  authentication:  # each role may also have a previous_password, and these options of libpq: sslmode,
     # sslcert, sslkey, sslpassword, sslrootcert, sslcrl, sslcrldir, gssencmode, channel_binding, sslnegotiation
-    superuser:  # by which the agent logs in to its own server
+    superuser:  # the role with which the agent logs in to its own server
       username: postgres
       password: FIXME
-    replication:  # by which standbys stream
+    replication:  # the role with which standbys stream
       username: replicator
       password: FIXME
-    # rewind:  # by which pg_rewind reads from the new primary; that of the superuser unless said otherwise
+    # rewind:  # the role with which pg_rewind reads from the new primary; by default the superuser
       # username:
       # password:
-    # pooler:  # by which PgBouncer is paused; that of the superuser unless said otherwise
+    # pooler:  # the account with which the agent pauses PgBouncer; by default the superuser
       # username:
       # password:
 
 # watchdog:
-  # mode:  # automatic, off or required
-  # device:  # the watchdog's device
+  # mode:  # whether the agent uses a watchdog, one of automatic, off and required
+  # device:  # the watchdog's device file
   # driver:  # the watchdog's driver
-  # safety_margin:  # seconds between the watchdog's time-out and the lease's end
+  # safety_margin:  # the watchdog's timeout is this many seconds shorter than the ttl
 
 # pgctl:
-  # run_dir:  # directory for the fence's files; never inside the data directory
+  # run_dir:  # the directory for the fence's files; it must not be inside the data directory
 
 bootstrap:
-  dcs:  # the cluster's settings from then on; pgctl edit-config changes them
+  dcs:  # the cluster-wide settings with which a new cluster begins; change them later with pgctl edit-config
     postgresql:
       use_pg_rewind: true
       pg_hba:
@@ -193,12 +193,12 @@ bootstrap:
     - data-checksums
 
 # tags:
-  # nofailover: false  # never become primary
-  # failover_priority: 1  # higher is preferred among equals
-  # preferred_leader: false  # becomes the leader again once it has been eligible for long
-  # nosync: false  # never be synchronous
-  # sync_priority: 1  # higher is preferred
-  # clonefrom: false  # be cloned from rather than the primary
-  # noloadbalance: false  # answer 503 as a replica
-  # nostream: false  # do not stream: archive only
-  # replicatefrom: node2  # stream from this member
+  # nofailover: false  # never promote this member
+  # failover_priority: 1  # among equally good candidates, the one with the highest value is promoted
+  # preferred_leader: false  # switch over to this member once it has been healthy for some time
+  # nosync: false  # never make this member a synchronous standby
+  # sync_priority: 1  # members with a higher value are preferred as synchronous standbys
+  # clonefrom: false  # let new members clone this member instead of the primary
+  # noloadbalance: false  # answer 503 on /replica, so that load balancers send no reads here
+  # nostream: false  # do not stream, and get WAL only from the archive
+  # replicatefrom: node2  # stream from this member instead of from the leader
