@@ -159,35 +159,35 @@ bootstrap:
         - host all all 127.0.0.1/32 scram-sha-256
         - host all all samenet scram-sha-256
         - host replication replicator samenet scram-sha-256
-    ttl: 9  # how long a leader's lease lasts without renewal
-    loop_wait: 3  # the longest time between two cycles of an agent
-    retry_timeout: 3  # how long one operation on the DCS or the server may be retried
-    # maximum_lag_on_failover: 1048576  # WAL that a standby may miss and still be promoted unasked
-    # maximum_lag_on_syncnode: -1  # WAL a synchronous standby may miss and stay one; 0, -1: any
-    # check_timeline: false  # refuse candidates on an older timeline than the cluster's
-    # max_timelines_history: 0  # lines kept in the history of leaders; 0: all
-    # primary_start_timeout: 300  # time a primary has to come up after a crash, or to be promoted, then others take over; 0: none after a crash
-    # primary_stop_timeout: 0  # time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends
-    # primary_race_backoff: 0  # wait before a race while WAL still arrives
-    synchronous_mode: true  # keep synchronous standbys, and promote only them
-    # synchronous_mode_strict: false  # block commits when there is no synchronous standby
-    # synchronous_node_count: 1  # how many synchronous standbys to keep
-    failsafe_mode: true  # stay primary without the DCS while all members agree
-    # fast_failover: false  # a synchronous standby replaces a lost primary without waiting for its lease
-    # host_silence_timeout: 1.5  # time after which a silent host is lost, 1 or more; 0: no probes
-    # pause: false  # maintenance: touch nothing, do not fail over
-    # member_slots_ttl: 1800  # how long the slot of a member that is gone is kept; 0: not at all
-    # maximum_backup_age: 691200  # the last base backup is reported when it is older; 0: any age will do
-    # maximum_delay_on_syncnode: 3  # time a synchronous standby may take to confirm, then a faster one replaces it; 0: any
-    # failover_catchup_timeout: 10  # time a candidate has to fetch WAL from a member that may not be promoted; 0: it never does
-    # primary_probe_timeout: 30  # time a running primary may be unable to connect or commit, then it is restarted or replaced; 0: no probe
-    # backup_full_interval: 604800  # time between two full backups; 0: only on request
-    # backup_incremental_interval: 86400  # time between two incremental backups; 0: only on request
-    # backup_offset: 3600  # backups and restore tests are timed from so long after Sunday 00:00 UTC
-    # backup_retention: 1209600  # how far back a restore stays possible, rounded up to days
-    # backup_second_retention: 1209600  # the same for the second repository
-    # restore_test_interval: 604800  # time between two restore tests; 0: only on request
-    # notify: null  # where alerts go: `url`, a webhook, or `command`, a program; `heartbeat`, a URL
+    ttl: 9  # how long the leader's lease lasts if it is not renewed
+    loop_wait: 3  # the longest time between two cycles of the agent's main loop
+    retry_timeout: 3  # how long the agent retries one operation on the DCS or on the server
+    # maximum_lag_on_failover: 1048576  # the largest lag with which a standby is still promoted automatically
+    # maximum_lag_on_syncnode: -1  # the largest lag with which a standby stays synchronous; 0 or -1 means no limit
+    # check_timeline: false  # do not promote a standby that is on an older timeline than the cluster
+    # max_timelines_history: 0  # how many past timelines the history in the DCS keeps; 0 keeps all
+    # primary_start_timeout: 300  # how long a start after a crash, or a promotion, may take before another member takes over; with 0 a crash causes a failover at once
+    # primary_stop_timeout: 0  # how long a shutdown may take after its checkpoint before the agent forces it; 0 means 30 s, or 60 s when the agent is stopped
+    # primary_race_backoff: 0  # how long a standby delays the election while it still receives WAL from the old primary
+    synchronous_mode: true  # use synchronous replication, and promote only synchronous standbys
+    # synchronous_mode_strict: false  # let commits wait while there is no synchronous standby
+    # synchronous_node_count: 1  # how many standbys must confirm each commit
+    failsafe_mode: true  # keep the primary running while the DCS is unavailable, as long as all members agree
+    # fast_failover: false  # let a synchronous standby replace a lost primary before the leader's lease has ended
+    # host_silence_timeout: 1.5  # how long a host may answer no probes before it counts as lost, at least 1 s; 0 turns these probes off
+    # pause: false  # maintenance mode, in which the agents leave the servers alone and there is no automatic failover
+    # member_slots_ttl: 1800  # how long the members keep the replication slot of a member that is gone; 0 drops it at once
+    # maximum_backup_age: 691200  # the age at which pgctl reports the last base backup as too old; 0 turns the check off
+    # maximum_delay_on_syncnode: 3  # how long a synchronous standby may take to confirm WAL before a faster one replaces it; 0 means no limit
+    # failover_catchup_timeout: 10  # how long a candidate may fetch missing WAL from a member that cannot be promoted; 0 turns that off
+    # primary_probe_timeout: 30  # how long a running primary may fail to accept connections or commits before it is restarted or replaced; 0 turns the probe off
+    # backup_full_interval: 604800  # the time between two full backups; with 0 they are taken only on request
+    # backup_incremental_interval: 86400  # the time between two incremental backups; with 0 they are taken only on request
+    # backup_offset: 3600  # the intervals of backups and restore tests count from this long after Sunday 00:00 UTC
+    # backup_retention: 1209600  # how far back you can restore from the first repository, rounded up to whole days
+    # backup_second_retention: 1209600  # how far back you can restore from the second repository, rounded up to whole days
+    # restore_test_interval: 604800  # the time between two restore tests; with 0 they run only on request
+    # notify: null  # where alerts go, either to the webhook `url` or to the program `command`; `heartbeat` is a URL that is requested every minute
   initdb:
     - encoding: UTF8
     - data-checksums

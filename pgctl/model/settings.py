@@ -118,76 +118,143 @@ Patroni.
 """
 
 TABLE: tuple[Setting, ...] = (
-    Setting("ttl", Kind.TIMING, "how long a leader's lease lasts without renewal", 5),
-    Setting("loop_wait", Kind.TIMING, "the longest time between two cycles of an agent", 1),
-    Setting("retry_timeout", Kind.TIMING, "how long one operation on the DCS or the server may be retried", 1),
-    Setting("maximum_lag_on_failover", Kind.BYTES, "WAL that a standby may miss and still be promoted unasked", 0),
-    Setting("maximum_lag_on_syncnode", Kind.BYTES, "WAL a synchronous standby may miss and stay one; 0, -1: any", -1),
+    Setting("ttl", Kind.TIMING, "how long the leader's lease lasts if it is not renewed", 5),
+    Setting("loop_wait", Kind.TIMING, "the longest time between two cycles of the agent's main loop", 1),
+    Setting("retry_timeout", Kind.TIMING, "how long the agent retries one operation on the DCS or on the server", 1),
+    Setting(
+        "maximum_lag_on_failover", Kind.BYTES, "the largest lag with which a standby is still promoted automatically", 0
+    ),
+    Setting(
+        "maximum_lag_on_syncnode",
+        Kind.BYTES,
+        "the largest lag with which a standby stays synchronous; 0 or -1 means no limit",
+        -1,
+    ),
     Setting(
         "maximum_delay_on_syncnode",
         Kind.SECONDS,
-        "time a synchronous standby may take to confirm, then a faster one replaces it; 0: any",
+        "how long a synchronous standby may take to confirm WAL before a faster one replaces it; 0 means no limit",
         0,
     ),
     Setting(
         "failover_catchup_timeout",
         Kind.SECONDS,
-        "time a candidate has to fetch WAL from a member that may not be promoted; 0: it never does",
+        "how long a candidate may fetch missing WAL from a member that cannot be promoted; 0 turns that off",
         0,
     ),
-    Setting("check_timeline", Kind.FLAG, "refuse candidates on an older timeline than the cluster's"),
-    Setting("max_timelines_history", Kind.COUNT, "lines kept in the history of leaders; 0: all", 0),
+    Setting("check_timeline", Kind.FLAG, "do not promote a standby that is on an older timeline than the cluster"),
+    Setting("max_timelines_history", Kind.COUNT, "how many past timelines the history in the DCS keeps; 0 keeps all", 0),
     Setting(
         "primary_start_timeout",
         Kind.SECONDS,
-        "time a primary has to come up after a crash, or to be promoted, then others take over; 0: none after a crash",
+        "how long a start after a crash, or a promotion, may take before another member takes over; with 0 a crash "
+        "causes a failover at once",
         0,
         ("master_start_timeout",),
     ),
     Setting(
         "primary_stop_timeout",
         Kind.SECONDS,
-        "time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends",
+        "how long a shutdown may take after its checkpoint before the agent forces it; 0 means 30 s, or 60 s when the "
+        "agent is stopped",
         0,
         ("master_stop_timeout",),
     ),
     Setting(
         "primary_probe_timeout",
         Kind.SECONDS,
-        "time a running primary may be unable to connect or commit, then it is restarted or replaced; 0: no probe",
+        "how long a running primary may fail to accept connections or commits before it is restarted or replaced; 0 "
+        "turns the probe off",
         0,
     ),
-    Setting("primary_race_backoff", Kind.SECONDS, "wait before a race while WAL still arrives", 0),
-    Setting("synchronous_mode", Kind.SYNC, "keep synchronous standbys, and promote only them"),
-    Setting("synchronous_mode_strict", Kind.FLAG, "block commits when there is no synchronous standby"),
-    Setting("synchronous_node_count", Kind.COUNT, "how many synchronous standbys to keep", 1),
-    Setting("failsafe_mode", Kind.FLAG, "stay primary without the DCS while all members agree"),
-    Setting("fast_failover", Kind.FLAG, "a synchronous standby replaces a lost primary without waiting for its lease"),
-    Setting("host_silence_timeout", Kind.SECONDS, "time after which a silent host is lost, 1 or more; 0: no probes", 0),
-    Setting("pause", Kind.FLAG, "maintenance: touch nothing, do not fail over"),
-    Setting("standby_cluster", Kind.STANDBY, "follow a primary outside this cluster"),
-    Setting("member_slots_ttl", Kind.SECONDS, "how long the slot of a member that is gone is kept; 0: not at all", 0),
+    Setting(
+        "primary_race_backoff",
+        Kind.SECONDS,
+        "how long a standby delays the election while it still receives WAL from the old primary",
+        0,
+    ),
+    Setting("synchronous_mode", Kind.SYNC, "use synchronous replication, and promote only synchronous standbys"),
+    Setting("synchronous_mode_strict", Kind.FLAG, "let commits wait while there is no synchronous standby"),
+    Setting("synchronous_node_count", Kind.COUNT, "how many standbys must confirm each commit", 1),
+    Setting(
+        "failsafe_mode", Kind.FLAG, "keep the primary running while the DCS is unavailable, as long as all members agree"
+    ),
+    Setting(
+        "fast_failover", Kind.FLAG, "let a synchronous standby replace a lost primary before the leader's lease has ended"
+    ),
+    Setting(
+        "host_silence_timeout",
+        Kind.SECONDS,
+        "how long a host may answer no probes before it counts as lost, at least 1 s; 0 turns these probes off",
+        0,
+    ),
+    Setting(
+        "pause",
+        Kind.FLAG,
+        "maintenance mode, in which the agents leave the servers alone and there is no automatic failover",
+    ),
+    Setting("standby_cluster", Kind.STANDBY, "make this a standby cluster, which follows a primary outside the cluster"),
+    Setting(
+        "member_slots_ttl",
+        Kind.SECONDS,
+        "how long the members keep the replication slot of a member that is gone; 0 drops it at once",
+        0,
+    ),
     Setting(
         "maximum_backup_age",
         Kind.SECONDS,
-        "the last base backup is reported when it is older; 0: any age will do",
+        "the age at which pgctl reports the last base backup as too old; 0 turns the check off",
         0,
     ),
-    Setting("notify", Kind.NOTIFY, "where alerts go: `url`, a webhook, or `command`, a program; `heartbeat`, a URL"),
-    Setting("backup_full_interval", Kind.SECONDS, "time between two full backups; 0: only on request", 0),
-    Setting("backup_incremental_interval", Kind.SECONDS, "time between two incremental backups; 0: only on request", 0),
-    Setting("backup_offset", Kind.SECONDS, "backups and restore tests are timed from so long after Sunday 00:00 UTC", 0),
-    Setting("backup_retention", Kind.SECONDS, "how far back a restore stays possible, rounded up to days", 86400),
-    Setting("backup_second_retention", Kind.SECONDS, "the same for the second repository", 86400),
-    Setting("restore_test_interval", Kind.SECONDS, "time between two restore tests; 0: only on request", 0),
     Setting(
-        "slots", Kind.SLOTS, "permanent replication slots", None, ("permanent_replication_slots", "permanent_slots"), True
+        "notify",
+        Kind.NOTIFY,
+        "where alerts go, either to the webhook `url` or to the program `command`; `heartbeat` is a URL that is "
+        "requested every minute",
     ),
-    Setting("ignore_slots", Kind.MATCHERS, "slots to leave alone"),
-    Setting("proxy", Kind.PROXY, "the hosts and the address of `pgctl setup --proxy`"),
+    Setting(
+        "backup_full_interval", Kind.SECONDS, "the time between two full backups; with 0 they are taken only on request", 0
+    ),
+    Setting(
+        "backup_incremental_interval",
+        Kind.SECONDS,
+        "the time between two incremental backups; with 0 they are taken only on request",
+        0,
+    ),
+    Setting(
+        "backup_offset",
+        Kind.SECONDS,
+        "the intervals of backups and restore tests count from this long after Sunday 00:00 UTC",
+        0,
+    ),
+    Setting(
+        "backup_retention",
+        Kind.SECONDS,
+        "how far back you can restore from the first repository, rounded up to whole days",
+        86400,
+    ),
+    Setting(
+        "backup_second_retention",
+        Kind.SECONDS,
+        "how far back you can restore from the second repository, rounded up to whole days",
+        86400,
+    ),
+    Setting("restore_test_interval", Kind.SECONDS, "the time between two restore tests; with 0 they run only on request", 0),
+    Setting(
+        "slots",
+        Kind.SLOTS,
+        "the permanent replication slots, which survive a failover",
+        None,
+        ("permanent_replication_slots", "permanent_slots"),
+        True,
+    ),
+    Setting("ignore_slots", Kind.MATCHERS, "the replication slots that the agents must not drop"),
+    Setting("proxy", Kind.PROXY, "the proxies that `pgctl setup --proxy` runs, with their hosts and the virtual address"),
     Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
     Setting("witness_sites", Kind.SITES, "the site of each witness, which `pgctl join --witness --site` records"),
-    Setting("postgresql", Kind.MAPPING, "the server's configuration"),
+    Setting(
+        "postgresql", Kind.MAPPING, "the configuration of PostgreSQL for all members, such as `parameters` and `pg_hba`"
+    ),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}
 _SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC})

@@ -67,7 +67,7 @@ def test_the_sample_loads_and_has_no_problem(tmp_path: Path) -> None:
     found = local.read(str(path), {})
     assert check.problems(GOOD, machine=Told()) == ()
     assert (found.agent.scope, found.agent.name, found.rest.connect_address) == ("prod", "node1", "192.0.2.1:8008")
-    assert "\n    ttl: 9  # how long a leader's lease lasts without renewal" in SAMPLE
+    assert "\n    ttl: 9  # how long the leader's lease lasts if it is not renewed" in SAMPLE
     assert found.postgres.bin_dir == ""
 
 
@@ -87,7 +87,7 @@ def test_the_sample_has_every_key_that_is_not_out_of_place_there() -> None:
 
 
 def test_the_sample_has_the_defaults_of_the_settings() -> None:
-    structured = (Kind.PROXY, Kind.STANDBY, Kind.SLOTS, Kind.MATCHERS, Kind.MAPPING)
+    structured = (Kind.PROXY, Kind.PAIR, Kind.SITES, Kind.STANDBY, Kind.SLOTS, Kind.MATCHERS, Kind.MAPPING)
     for row in (row for row in settings.TABLE if row.kind not in structured):
         default = row.default.value if isinstance(row.default, settings.SyncMode) else row.default
         value = json.dumps(settings.NEW_CLUSTER.get(row.name, default)).strip('"')
