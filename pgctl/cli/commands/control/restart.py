@@ -50,7 +50,7 @@ class RestartOptions:
 @options.command("restart")
 @options.cluster_and_members
 @options.role()
-@click.option("--any", "any_one", is_flag=True, help="Only one server: a standby's if there is any.")
+@click.option("--any", "any_one", is_flag=True, help="Restart only one server, a standby if there is one.")
 @options.scheduled
 @click.option("--pg-version", "version", metavar="X.Y", help="Only servers older than this version of PostgreSQL.")
 @click.option("--pending", is_flag=True, help="Only servers that need a restart for changed settings.")
@@ -73,8 +73,8 @@ def restart(
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
     not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
-    went wrong or a member is down. A server that does not start with changed settings comes back with its former ones;
-    nothing else is restarted for them until the change is taken back, or with --insist.
+    went wrong or a member is down. If a server does not start with changed settings, its agent starts it with the former
+    ones. No other server is then restarted for those settings, until you undo the change or give --insist.
     """
     at = times.parse(scheduled, context.local_time())
     wanted = RestartOptions(scheduled_at=at, **options)
