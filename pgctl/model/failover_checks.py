@@ -15,7 +15,6 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
-from pgctl.model.values import json_values
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +134,7 @@ def _known(case: _Case) -> str:
 
 def _at_any_time(case: _Case) -> Iterator[Rejection]:
     request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
-    zoneless = request.schedule_error.endswith(json_values.NO_ZONE) or (at is not None and at.tzinfo is None)
+    zoneless = request.schedule_lacks_zone or (at is not None and at.tzinfo is None)
     if case.failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
         yield Rejection(400, text, _known(case), "a failover needs a candidate")

@@ -26,6 +26,8 @@ class FailoverRequest(NamedTuple):
     """A switchover may go to a member that publishes a hazard."""
     site: str | None = None
     """A switchover without a candidate goes to this site. The leader names a candidate there when the request is due."""
+    schedule_lacks_zone: bool = False
+    """The `schedule_error` of a new request is that its time names no time zone."""
 
     @property
     def switchover(self) -> bool:

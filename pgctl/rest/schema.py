@@ -68,10 +68,6 @@ ACCEPTED: Final = "Accepted"
 POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
 
-ASKS_NO_LOGIN: Final = "this member does not ask who sends an order"
-"""Part of a refusal. A program with write access to the DCS then writes there instead. Clients compare it: keep its words.
-"""
-
 READS: Final = ("GET", "HEAD", "OPTIONS")
 
 BODY_LIMIT: Final = 1024 * 1024

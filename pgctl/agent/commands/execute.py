@@ -20,6 +20,7 @@ from pgctl.ha.irreversible import Withheld
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.model import request_conflicts, sites
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
@@ -175,6 +176,7 @@ class CommandExecutor:
             at,
             fault,
             command.requested_by,
+            schedule_lacks_zone=json_values.lacks_zone(body.get("scheduled_at")),
             allow_slot_loss=bool(body.get("allow_slot_loss")),
             allow_hazard=bool(body.get("allow_hazard")),
             site=json_values.name(body.get("site")),
@@ -241,7 +243,7 @@ class CommandExecutor:
             return Reply(503, busy)
         if (why := scheduled_restart.unmet(wanted, view)) is not None:
             log.info("not restarted: %s", why)
-            return Reply(503, "restart conditions are not satisfied")
+            return Reply(503, ApiAnswer.CONDITIONS_UNMET)
         if (why := scheduled_restart.blocker(wanted, view)) is not None:
             return Reply(503, f"not restarted: {why}")
         request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
@@ -289,8 +291,8 @@ class CommandExecutor:
         """Names the job or request in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
-            return f"{job.job.name} already in progress"
-        return "another request already in progress" if self._waiting_request is not None else None
+            return f"{job.job.name} {ApiAnswer.BUSY}"
+        return f"another request {ApiAnswer.BUSY}" if self._waiting_request is not None else None
 
     def await_job(self, command: Command, request: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
         """Gives the request to the next cycle. The answer comes from its own job, or says that no job started."""

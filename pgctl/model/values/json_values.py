@@ -18,7 +18,6 @@ from pgctl.primitives.units import Wall, parse_bool
 R = TypeVar("R")
 
 
-NO_ZONE: Final = "has no time zone"
 DEEPEST: Final = 100
 """The deepest nesting that can be read."""
 _SURROGATE: Final = "\\\\u[dD][89a-fA-F]|[\ud800-\udfff]"
@@ -200,4 +199,4 @@ def timestamp(value: object) -> tuple[datetime | None, str]:
         parsed.astimezone(UTC)
     except (ValueError, OverflowError):
         return None, f'"{value}" is not a time in ISO 8601'
-    return (parsed, "") if parsed.tzinfo is not None else (None, f'"{value}" {NO_ZONE}')
+    return (parsed, "") if parsed.tzinfo is not None else (None, f'"{value}" has no time zone')

@@ -29,7 +29,7 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
         _start(instance, conf, deadline, [])
     except ServerError as error:
         changes = last.changes(now)
-        if not changes or _proves_nothing(instance, error) or start_errors.HBA_FAULT in error.message:
+        if not changes or _proves_nothing(instance, error) or isinstance(error, start_errors.HbaError):
             raise
         log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
         reason = error.detail or error.message

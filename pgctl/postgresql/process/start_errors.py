@@ -19,13 +19,17 @@ class StartFailure:
     pattern: str
     message: str
     hint: str
+    kind: type[ServerError] = ServerError
 
 
 class Unexplained(ServerError):
     """The server's messages match none of the causes below; they may not be in English."""
 
 
-HBA_FAULT = "pg_hba.conf has an error"
+class HbaError(ServerError):
+    """The server cannot load pg_hba.conf."""
+
+
 START_FAILURES = (
     StartFailure(
         r"could not bind|Address already in use|could not create any TCP/IP sockets|already running on port",
@@ -70,7 +74,7 @@ START_FAILURES = (
         "a parameter in the server's configuration is wrong",
         "Correct it with `pgctl edit-config`, or in the agent's configuration file.",
     ),
-    StartFailure(r"could not load .*pg_hba\.conf", HBA_FAULT, "Correct postgresql.pg_hba."),
+    StartFailure(r"could not load .*pg_hba\.conf", "pg_hba.conf has an error", "Correct postgresql.pg_hba.", HbaError),
     StartFailure(r"could not access file \".*\"|could not load library", "a library of the server is missing",
           "Install the extension, or take it out of shared_preload_libraries."),
     StartFailure(
@@ -99,7 +103,7 @@ def explain(text: str, *, port: int, data_dir: str, failure: str = "could not st
     for failure_cause in START_FAILURES:
         if re.search(failure_cause.pattern, text):
             message = failure_cause.message.format(port=port, data_dir=data_dir)
-            return ServerError(f"{failure}: {message}", detail=messages, hint=failure_cause.hint)
+            return failure_cause.kind(f"{failure}: {message}", detail=messages, hint=failure_cause.hint)
     hint = "Fix what the server's message names."
     if not messages:
         hint = "The server wrote nothing at its start: read the system log of this host."

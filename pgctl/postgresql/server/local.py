@@ -341,8 +341,8 @@ class Server:
         try:
             fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)
             self._configuration.started(conf)
-        except ServerError as error:
-            if start_errors.HBA_FAULT not in error.message or not config_files.restore_hba(instance):
+        except start_errors.HbaError as error:
+            if not config_files.restore_hba(instance):
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
             fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)

@@ -75,7 +75,7 @@ def test_what_is_allowed(cluster: Cluster, failover_request: FailoverRequest) ->
         (PAUSED, FailoverRequest("a", "b", LATER), None, (400, "Can't schedule switchover in the paused state")),
         (
             THREE,
-            FailoverRequest("a", "b", None, '"x" has no time zone'),
+            FailoverRequest("a", "b", None, '"x" has no time zone', schedule_lacks_zone=True),
             None,
             (400, "Timezone information is mandatory for the scheduled switchover"),
         ),
