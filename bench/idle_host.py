@@ -1,10 +1,12 @@
 """Prints the share of one core, in per cent, that each of pgctl's units takes on this host in a minute, as JSON.
 
 Run it as root on an idle host of `pgctl setup`; it needs only Python. `make hosts-test PARTS=cost` runs it on each host.
+An argument names another number of seconds.
 """
 
 import json
 import os
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -42,9 +44,10 @@ def read() -> dict[str, float]:
 
 
 def main() -> None:
+    watched = float(sys.argv[1]) if sys.argv[1:] else WATCHED
     before = read()
-    time.sleep(WATCHED)
-    print(json.dumps({unit: (seconds - before[unit]) / WATCHED * 100 for unit, seconds in read().items()}))
+    time.sleep(watched)
+    print(json.dumps({unit: (seconds - before[unit]) / watched * 100 for unit, seconds in read().items()}))
 
 
 if __name__ == "__main__":

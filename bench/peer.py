@@ -1,10 +1,11 @@
-"""pgctl beside a released Patroni: the same servers, etcd, YAML and client, one cluster after the other, and a table.
+"""pgctl beside a released Patroni: the same servers, etcd, YAML and client, and a table.
 
 Each begins with the settings that it gives a new cluster. `make bench PEER=patroni` installs the peer and runs this;
 BENCH_ARGS="switchover list" plays these rows alone. `docs/reference/performance.md` explains each row.
 """
 
 import argparse
+import itertools
 import json
 import os
 import platform
@@ -16,7 +17,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -155,6 +157,8 @@ class Row:
     measure: Callable[[Peer, int], Numbers]
     figures: Sequence[str]
     part: int = 1
+    is_idle: bool = False
+    """Both kinds are then measured in the same minute, so that other work on the machine slows them alike."""
 
 
 def _without(harm: str) -> tuple[str]:
@@ -172,8 +176,8 @@ def _alone(how: str) -> tuple[str, str]:
 
 ROWS: Mapping[str, Row] = {
     "memory": Row(memory, ("memory of an agent, with its fence, MiB",)),
-    "idle": Row(idle, ("processor time of an idle agent in a minute, s",)),
-    "equal": Row(idle_at_equal_settings, ("the same, with Patroni's settings in both, s",)),
+    "idle": Row(idle, ("processor time of an idle agent in a minute, s",), is_idle=True),
+    "equal": Row(idle_at_equal_settings, ("the same, with Patroni's settings in both, s",), is_idle=True),
     "checks": Row(partial(requests, "/primary"), _answers("/primary")),
     "metrics": Row(partial(requests, "/metrics"), _answers("/metrics")),
     "list": Row(partial(command, "list"), ("`list`, ms",)),
@@ -209,6 +213,17 @@ def measure(kind: str, rows: Sequence[str], times: int) -> Mapping[str, Sequence
             peer.heal()
             say(name)
         return found
+
+
+def measure_both(rows: Sequence[str], times: int) -> list[dict[str, Sequence[float]]]:
+    """The numbers of pgctl and of Patroni. Only idle clusters run side by side."""
+    kinds, numbers = (PGCTL, PATRONI), [{}, {}]
+    for is_idle, group in itertools.groupby(rows, lambda name: ROWS[name].is_idle):
+        with ThreadPoolExecutor() if is_idle else nullcontext() as threads:
+            measured = (threads.map if threads else map)(partial(measure, rows=list(group), times=times), kinds)
+            for of_kind, new in zip(numbers, measured, strict=True):
+                of_kind.update(new)
+    return numbers
 
 
 # --- what is printed ---
@@ -270,7 +285,7 @@ def main() -> None:
     peer = f"Patroni {_said([patroni_peer.program(), '--version'])}"
     said = conditions(sys.argv[1:], peer)
     rows = [name for name in ROWS if name in (options.rows or ROWS)]
-    ours, theirs = (measure(kind, rows, max(1, options.count)) for kind in (PGCTL, PATRONI))
+    ours, theirs = measure_both(rows, max(1, options.count))
     print(f"{said}\n\n{table(ours, theirs, peer)}")
 
 

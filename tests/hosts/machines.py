@@ -163,12 +163,16 @@ class Hosts:
 
     def boot(self, count=3, package=None, *, one_network=False):
         """Boots new hosts and installs pgctl on them. Hosts 4 to 6 are in the second network, unless there is only one."""
+        self.boot_bare(count, **self._choose_networks(one_network))
+        at_once(lambda host: host.install(package), self)
+        return self
+
+    def _choose_networks(self, one_network):
+        """Gives the hosts their addresses, and returns the variables that say so to scripts/hosts.sh."""
         if one_network:
             for host in self._all.values():
                 host.address = self.address(host.number)
-        self.boot_bare(count, ONE_NETWORK="1" if one_network else "")
-        at_once(lambda host: host.install(package), self)
-        return self
+        return {"ONE_NETWORK": "1" if one_network else ""}
 
     def boot_bare(self, count=3, **variables):
         """Boots new hosts without pgctl. The variables go to scripts/hosts.sh."""
@@ -185,13 +189,13 @@ class Hosts:
         self[3].run("cat >joined-by", stdin=third.encode())  # on its disk, so that a snapshot has it too
         return output
 
-    def start_cluster(self, *, witness=False):
+    def start_cluster(self, *, witness=False, one_network=False):
         """Starts the healthy cluster `shop` on hosts 1 to 3 from a snapshot. Its primary is db1, on the first timeline."""
         self[3].is_witness = witness
         debian = Path(script("scripts/hosts.sh root", self.environment)).parent
         snapshot = snapshots.provide(debian / "snapshots", self.package, (self.ip, witness), self._make_snapshot)
         self._claim(3)
-        self.control("restore", snapshot)
+        self.control("restore", snapshot, **self._choose_networks(one_network))
         stopped = ["stopped"] * (2 if witness else 3)
         wait_for("the agents", lambda: [state for _, state in self[1].members().values() if state == "stopped"] == stopped)
         self[1].run("pgctl start")

@@ -1,7 +1,7 @@
 """Measures what an idle host costs, and what the proxies add to a switchover: see bench/idle_host.py and bench/address.py.
 
 The cluster is first as the README installs it, then has all that docs/guide/production.md adds, and then two more hosts.
-ROUNDS=5 is the number of switchovers.
+ROUNDS=5 is the number of switchovers, and WATCH=60 the seconds for which idle hosts are watched.
 """
 
 import json
@@ -13,10 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import idle_host, report
-from tests.hosts.machines import PROXIES, password_in
+from tests.hosts.machines import PROXIES, at_once, password_in
 
-_SETTLED = 20
+_WATCHED = float(os.environ.get("WATCH") or idle_host.WATCHED)
+_SETTLED = _WATCHED / 3
 """Seconds in which a cluster comes to rest after a change."""
+_PACKAGES = f"{PROXIES} pgbackrest"
 _WEBHOOK = "http://127.0.0.1:9/"
 """A healthy cluster sends nothing, so nothing needs to listen."""
 
@@ -26,7 +28,7 @@ def measure_idle(hosts, title):
     time.sleep(_SETTLED)
     program = Path(idle_host.__file__).read_bytes()
     with ThreadPoolExecutor() as threads:
-        shares = list(threads.map(lambda host: json.loads(host.run("python3 -", stdin=program)), hosts))
+        shares = list(threads.map(lambda host: json.loads(host.run(f"python3 - {_WATCHED}", stdin=program)), hosts))
     report.head(f"idle hosts, {title}")
     for unit in shares[0]:
         if any(each[unit] for each in shares):
@@ -37,12 +39,11 @@ def measure_idle(hosts, title):
 
 
 def test_the_cost_of_idle_hosts_and_of_the_proxies_in_a_switchover(hosts):
-    db1, db2, db3, db4, db5 = hosts.boot(5, one_network=True)
-    three = (db1, db2, db3)
-    hosts.set_up()
+    three = tuple(hosts.start_cluster(one_network=True))
+    db1 = hosts[1]
     measure_idle(three, "three, as installed")
 
-    hosts.install_packages(f"{PROXIES} pgbackrest")
+    hosts.install_packages(_PACKAGES)
     virtual = hosts.address(50)
     password = password_in(db1.run(f"pgctl setup --yes --virtual-address {virtual} --pooler --database shop"))
     db1.run(f"pgctl edit-config --force -q -s restore_test_interval=0 -s notify.url={_WEBHOOK}")
@@ -55,6 +56,11 @@ def test_the_cost_of_idle_hosts_and_of_the_proxies_in_a_switchover(hosts):
     # Each of its waits has a deadline.
     assert hosts.spawn(f"PGPASSWORD={password} {sys.executable} -u -m bench.address {options}").wait() == 0
 
-    for host in (db4, db5):
+    further = (hosts[4], hosts[5])
+    hosts.take_over(5)
+    at_once(lambda host: host.power(), further)
+    at_once(lambda host: host.install(), further)
+    hosts.install_packages(_PACKAGES, on=further)
+    for host in further:
         host.join(db1.new_token())
     measure_idle(hosts, "five, with the same")
