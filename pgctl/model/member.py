@@ -6,6 +6,7 @@ This information may be out of date.
 import re
 from collections.abc import Mapping
 from enum import StrEnum
+from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
@@ -199,6 +200,7 @@ class Member(NamedTuple):
     """The member is in this rack, room or availability zone."""
 
 
+@lru_cache(maxsize=1024)  # a cycle asks for each member's several times
 def slot_name(member: str) -> str:
     """The name of a member's replication slot. It matches Patroni's, because Patroni members create the slot too."""
     out = []

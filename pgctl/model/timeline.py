@@ -9,6 +9,7 @@ Source: PostgreSQL 15, 26.3.5 Timelines.
 """
 
 from enum import StrEnum
+from functools import lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
@@ -41,6 +42,7 @@ class Parting(StrEnum):
     HALF_REWOUND = "half rewound with another server"  # the data matches neither server, and must be cloned
 
 
+@lru_cache(maxsize=4)  # each reading of the server asks, and the file grows with each promotion
 def parse(timeline: int, text: str) -> TimelineHistory:
     """Parses `<timeline>.history`. Skips comments, as PostgreSQL does, and any other line that is not a switch."""
     switches = []

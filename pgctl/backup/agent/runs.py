@@ -36,6 +36,7 @@ class Runs:
         self._turn = turn
         self._forwarder = forwarder
         self._cleared = False
+        self._service_kept_for: View | None = None
         self._not_before, self._refusals = 0.0, 0
         self._copy = ServiceCopy(handle.runner.own.read, handle.tool, handle.runner.clock)
 
@@ -50,7 +51,9 @@ class Runs:
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
             if schedule.release_test(state, view.me) != state:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
-            self._keep_service(view)
+            if view is not self._service_kept_for:  # it reads files, so once in a cycle is enough
+                self._keep_service(view)
+                self._service_kept_for = view
             if is_primary(view) and schedule.backup_due(state, view.settings, now):
                 if self._has_keys(state) and self._gets_wal(view):
                     self._in_turn(self._back_up, view)
