@@ -75,7 +75,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "setup/cli/*", "agent/main.py", "backup/cli/*", "backup/cipher.py"),
+        ("cli/demo/*", "setup/cli/*", "agent/program.py", "backup/cli/*", "backup/cipher.py"),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(
@@ -126,7 +126,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("pgctl.agent.system.logs",),
-        ("agent/main.py",),
+        ("agent/program.py",),
         "a library module asks logging.getLogger; only a program sets logging up",
     ),
     Restricted(
@@ -235,7 +235,8 @@ PURE = (
 HIDDEN_IMPORTS = {
     "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
     "backup/service.py": "only a primary with backups needs `cryptography`",
-    "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
+    "agent/main.py": "it turns the garbage collector off for the imports",
+    "agent/program.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",
     "primitives/spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",

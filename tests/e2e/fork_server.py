@@ -31,7 +31,7 @@ class Program(NamedTuple):
 
 
 _STORES = ("pgctl.dcs.etcd3.store", "pgctl.dcs.sqlite.store")
-AGENT = Program("pgctl-agent", "pgctl.agent.main", _STORES)
+AGENT = Program("pgctl-agent", "pgctl.agent.main", ("pgctl.agent.program", *_STORES))
 COMMAND_LINE = Program("pgctl", "pgctl.cli.main", ("pgctl.cli.program", *_STORES, "tabulate", "psycopg2"))
 
 _READ_AT_START = ("PYTHON", "LANG", "LC_", "TZ", "LD_", "COVERAGE")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pgctl.agent import main, this_host, wiring
+from pgctl.agent import program, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.system import systemd
 from pgctl.config import local
@@ -53,20 +53,22 @@ def file(tmp_path: Path) -> Path:
 
 def test_wrong_words_end_with_2() -> None:
     with pytest.raises(SystemExit) as ended:
-        main.main(["--no-such-word"])
+        program.main(["--no-such-word"])
     assert ended.value.code == 2
 
 
 def test_an_agent_loads_nothing_large_that_it_has_no_use_for() -> None:
     large = {"argparse", "asyncio", "click", "concurrent", "cryptography", "unicodedata"}
-    code = f"import sys, pgctl.agent.main, pgctl.dcs.etcd3.store; print([name for name in {large} if name in sys.modules])"
+    code = (
+        f"import sys, pgctl.agent.program, pgctl.dcs.etcd3.store; print([name for name in {large} if name in sys.modules])"
+    )
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"
 
 
 AFTER_AN_UPDATE = """
 import ast, importlib, pathlib, shutil, sys
-import pgctl.agent.main
-pgctl.agent.main.late_modules.read()
+import pgctl.agent.program
+pgctl.agent.program.late_modules.read()
 late = [
     ast.unparse(node)
     for name, module in list(sys.modules.items()) if name.startswith("pgctl")
@@ -84,18 +86,18 @@ assert pgctl.agent.api.page.reply().status == 200
 
 
 def test_a_running_agent_needs_no_file_of_its_package(tmp_path: Path) -> None:
-    shutil.copytree(Path(main.__file__).parents[1], tmp_path / "pgctl")
+    shutil.copytree(Path(program.__file__).parents[1], tmp_path / "pgctl")
     done = subprocess.run([sys.executable, "-c", AFTER_AN_UPDATE], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
 
 
 def test_version_and_rules_and_sample(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        main.main(["--version"])
+        program.main(["--version"])
     assert ended.value.code == 0
-    assert main.main(["rules"]) == 0
+    assert program.main(["rules"]) == 0
     assert "lead.90" in capsys.readouterr().out
-    assert main.main(["--generate-sample-config"]) == 0
+    assert program.main(["--generate-sample-config"]) == 0
     assert "scope" in yaml.safe_load(capsys.readouterr().out)
 
 
@@ -104,14 +106,14 @@ def test_a_sample_in_a_file_is_its_owners_alone_and_has_passwords(
 ) -> None:
     path = tmp_path / "pgctl.yaml"
     path.touch(0o644)
-    assert main.main(["--generate-sample-config", str(path)]) == 0
+    assert program.main(["--generate-sample-config", str(path)]) == 0
     assert stat.S_IMODE(path.stat().st_mode) == 0o600 and "FIXME" not in path.read_text()
     document = yaml.safe_load(path.read_text())
     api = [document["restapi"][account] for account in ("authentication", "reader")]
     found = [*api, *document["postgresql"]["authentication"].values()]
     assert len({each["password"] for each in found}) == 4 and all(len(each["password"]) == 24 for each in found)
     before = path.read_text()
-    assert main.main(["--generate-sample-config", str(path)]) == 1
+    assert program.main(["--generate-sample-config", str(path)]) == 1
     assert path.read_text() == before and "is not empty" in capsys.readouterr().err
 
 
@@ -127,16 +129,16 @@ def test_a_run_directory_that_others_could_replace_is_refused(tmp_path: Path) ->
 
 
 def test_every_fault_is_told_and_fails(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main.main(["--validate-config", str(file.parent / "absent.yaml")]) == 1
+    assert program.main(["--validate-config", str(file.parent / "absent.yaml")]) == 1
     file.write_text("scope: prod\nrestapi: {listen: '127.0.0.1:99999'}\n")
-    assert main.main(["--validate-config", str(file)]) == 1
+    assert program.main(["--validate-config", str(file)]) == 1
     told = capsys.readouterr().err
     assert "error: name: " in told and "error: postgresql.data_dir: " in told
 
 
 def test_an_agent_without_a_usable_configuration_ends_with_1(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file.write_text("scope: prod\n")
-    assert main.main([str(file)]) == 1
+    assert program.main([str(file)]) == 1
     assert "pgctl-agent: error:" in capsys.readouterr().err
 
 
@@ -207,7 +209,7 @@ def test_systemd_is_told_if_it_listens(tmp_path: Path) -> None:
 
 def spawn(file: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
-        [sys.executable, "-m", "pgctl.agent.main", str(file)], stderr=subprocess.PIPE, cwd=Path(main.__file__).parents[2]
+        [sys.executable, "-m", "pgctl.agent.main", str(file)], stderr=subprocess.PIPE, cwd=Path(program.__file__).parents[2]
     )
 
 

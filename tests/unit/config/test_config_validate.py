@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.agent import main
+from pgctl.agent import program
 
 AGENT = """\
 scope: prod
@@ -29,7 +29,7 @@ def validate(tmp_path, newest_bindir, capsys):
     def run(kind):
         file, section = tmp_path / "pgctl.yaml", SECTIONS[kind].replace("FILE", f"{tmp_path}/named")
         file.write_text(AGENT.format(place=tmp_path, bin_dir=newest_bindir) + f"{kind}: {section}\n")
-        return main.validate(str(file), {}, listen_ports=False), capsys.readouterr().err
+        return program.validate(str(file), {}, listen_ports=False), capsys.readouterr().err
 
     return run
 
