@@ -9,8 +9,10 @@ A feature is a package with some of these parts. Each is imported only by the pr
 
 `load_setup` returns what the core's commands use of the hosts that `pgctl setup` made (`cli.own_hosts`).
 
-`ORIGIN` is the module by which `pgctl setup` restores a cluster. It has `options`, and `take`, which returns a
-`setup.cli.origin.Origin`.
+`load_pair` returns what `switchover` and `promote-cluster` use of the cluster at another site (`cli.other_site`).
+
+`ORIGINS` are the modules by which `pgctl setup` gets its data from elsewhere. Each has `options`, and `take`, which returns
+a `setup.cli.origin.Origin` or None. The first that returns one counts, and the last always does.
 """
 
 import importlib
@@ -20,15 +22,19 @@ _ALL = ("rules.table", "agent.extension", "verdict", "cli.table", "cli.doctor")
 _PARTS = {
     "pgctl.upgrade": _ALL,
     "pgctl.backup": _ALL,
-    "pgctl.pair": ("rules.table", "agent.extension", "verdict"),
+    "pgctl.pair": ("rules.table", "agent.extension", "verdict", "cli.table"),
     "pgctl.setup": ("agent.extension", "cli.table"),
 }
 PACKAGES = tuple(_PARTS)
-ORIGIN = "pgctl.backup.cli.from_backup"
+ORIGINS = ("pgctl.pair.cli.standby_of", "pgctl.backup.cli.from_backup")
 
 
-def load_origin() -> Any:
-    return importlib.import_module(ORIGIN)
+def load_origins() -> tuple[Any, ...]:
+    return tuple(map(importlib.import_module, ORIGINS))
+
+
+def load_pair(module: str) -> Any:
+    return importlib.import_module(f"pgctl.pair.cli.{module}")
 
 
 def load_setup(module: str) -> Any:

@@ -199,6 +199,12 @@ def in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
     return "" if settings.standby_cluster else configured(settings.postgresql).get(ordinal, "")
 
 
+def of_partner(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
+    """Returns the repository that a paired standby cluster writes to once it is promoted; empty if there is none."""
+    is_standby = settings.pair is not None and settings.standby_cluster is not None
+    return configured(settings.postgresql).get(ordinal, "") if is_standby else ""
+
+
 def configured(section: Mapping[str, object]) -> dict[Ordinal, str]:
     """The locations in the section `postgresql`. There is no second repository without a first."""
     locations = {ordinal: str(section[name]) for ordinal, name in SETTINGS.items() if section.get(name)}

@@ -47,7 +47,8 @@ def of(settings: Mapping[str, object], own: Configuration, ca_certificate: str =
         "postgresql.authentication.replication": own.postgres.replication,
     }
     known = {at: {"username": each.username, "password": each.password} for at, each in accounts.items() if each.password}
-    return Service({**settings, "postgresql": section}, known, ca_certificate, ca_key)
+    unpaired = {key: value for key, value in settings.items() if key != "pair"}  # a restored cluster has no partner
+    return Service({**unpaired, "postgresql": section}, known, ca_certificate, ca_key)
 
 
 def dump(service: Service) -> str:

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from pgctl.backup import checks
+from pgctl.backup import checks, repository
 from pgctl.model.backup import RepositoryState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_span
@@ -13,7 +13,10 @@ from pgctl.verdict.reading import Reading, own_fields
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    if reading.cluster is not None:
+    pair = reading.cluster.settings.pair if reading.cluster is not None else None
+    if reading.cluster is not None and pair is not None and repository.of_partner(reading.cluster.settings):
+        yield "Backups", f"taken by {pair.partner}; they continue from here after a promotion"
+    elif reading.cluster is not None:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
         yield "Backups", f"{_restorable(first, now)}; {_tested(first, now)}" if first.repository else _own(reading)

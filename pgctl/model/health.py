@@ -130,6 +130,17 @@ def with_silent(cluster: Cluster) -> tuple[Member, ...]:
     return (*cluster.members, *unseen)
 
 
+def of_partner(cluster: Cluster) -> tuple[Member, ...]:
+    """Returns the members of the cluster at the other site, of which only names and addresses are known."""
+    members = {} if cluster.settings.pair is None else cluster.settings.pair.members
+    return tuple(Member(MemberName(name), at.conn_url or None, at.api_url or None) for name, at in members.items())
+
+
+def at_either_site(cluster: Cluster, name: str) -> Member | None:
+    """Returns the member of that name in this cluster, or else in its partner."""
+    return cluster.member(name) or next((member for member in of_partner(cluster) if member.name == name), None)
+
+
 def _own_problems(member: Member) -> list[str]:
     return [f"{member.name}: {problem}" for problem in member.problems]
 

@@ -81,6 +81,6 @@ def why_no_new_partner(cluster: Cluster) -> str | None:
         return f"{cluster.scope} is paired with {cluster.settings.pair.partner} already; `pgctl unpair` ends that"
     if cluster.settings.standby_cluster is not None:
         return f"{cluster.scope} is a standby cluster itself"
-    if cluster.upgrade.open:
+    if cluster.upgrade.open or cluster.upgrade.keeper:
         return f"a major upgrade of {cluster.scope} is under way"
     return None if health.is_leading(cluster.leader_member) else f"{cluster.scope} has no primary"

@@ -16,6 +16,9 @@ from pgctl.verdict.reading import Fact, Reading, Severity
 
 _FAR_BEHIND = 60.0
 """Seconds of lag that need a person."""
+_STANDBY_CLUSTER = "Standby cluster"
+_FOLLOWS = "Follows"
+_AT_RISK = "At risk"
 _PROMOTE = "pgctl promote-cluster"
 
 
@@ -118,9 +121,9 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if cluster is None or pair is None:
         return
     link = link_of(reading, pair)
-    yield "Standby cluster" if pair.is_primary else "Follows", _partner_line(pair, link)
+    yield _STANDBY_CLUSTER if pair.is_primary else _FOLLOWS, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
-        yield "At risk", at_risk(reading.scope, pair, link)
+        yield _AT_RISK, at_risk(reading.scope, pair, link)
     if left_behind := _left_behind(cluster, pair):
         yield "Left behind", left_behind
 
@@ -145,10 +148,12 @@ def at_risk(scope: str, pair: Pair, link: Link) -> str:
         return f"losing {site} would lose what it has committed since {_last_commit(link.own)}"
     if lag is None:
         return f"unknown, because {pair.partner} has reported no position"
+    if readiness.is_broken(link):
+        return f"losing {site} could lose the commits of the last {show_span(max(lag.missing_seconds, link.silent_for))}"
     if not lag.missing_size:
         return f"losing {site} would lose only the commits that are on their way"
     amount = f"{show_seconds(lag.missing_seconds)} of commits ({show_bytes(lag.missing_size)} of WAL)"
-    return f"losing {site} would lose {'up to ' if readiness.is_broken(link) else ''}{amount}"
+    return f"losing {site} would lose {amount}"
 
 
 def _last_commit(report: Report) -> str:
@@ -173,6 +178,23 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
     return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
 
 
+def _gauges(reading: Reading) -> Iterator[tuple[str, str, float]]:
+    """Only the leader has figures of the partner, and a figure that is not known is left out."""
+    pair = reading.known.settings.pair if reading.known else None
+    if pair is None:
+        return
+    yield "pgctl_pair_primary", "1 if this is the primary cluster of its pair", pair.is_primary
+    if (link := link_of(reading, pair)) is None:
+        return
+    yield "pgctl_pair_silent_seconds", "Seconds since the other cluster last answered", link.silent_for
+    yield "pgctl_pair_switch_ready", "1 if a planned switch would be accepted", not readiness.switch_obstacle(pair, link)
+    lag = readiness.lag_of(link)
+    if lag is not None and (pair.is_primary or not readiness.is_broken(link)):
+        yield "pgctl_pair_lag_seconds", "Seconds by which the standby cluster's replay is behind", lag.seconds
+        yield "pgctl_pair_at_risk_seconds", "Seconds of WAL that the standby cluster has not received", lag.missing_seconds
+        yield "pgctl_pair_at_risk_bytes", "The same in bytes", lag.missing_size
+
+
 _LOST_WITH_SITE = "What is committed meanwhile is lost with the primary's site."
 _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
@@ -189,4 +211,4 @@ CHECKS = (
           _paired(_other_proxies), after="open-api"),
 )  # fmt: skip
 
-EXTENSION = Extension(CHECKS, _lines)
+EXTENSION = Extension(CHECKS, _lines, (_STANDBY_CLUSTER, _FOLLOWS, _AT_RISK), _gauges)

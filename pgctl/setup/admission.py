@@ -41,6 +41,8 @@ class Request(NamedTuple):
     witness: bool = False
     also: tuple[str, ...] = ()
     """All its addresses."""
+    other_cluster: bool = False
+    """It begins a standby cluster, which has its own etcd."""
 
 
 class Answer(NamedTuple):
@@ -61,7 +63,8 @@ def read_request(body: Mapping[str, object]) -> Request:
         also = tuple(str(ipaddress.ip_address(each)) for each in json_values.texts(body.get("also")))
         if (why := ca.name_error(texts["name"])) is None:
             time, witness = json_values.seconds(body.get("time")) or 0.0, json_values.flag(body.get("witness"))
-            return Request(**texts, time=time, witness=witness, also=also)
+            other_cluster = json_values.flag(body.get("other_cluster"))
+            return Request(**texts, time=time, witness=witness, also=also, other_cluster=other_cluster)
         raise RequestRefused(why)
     raise RequestRefused("address should be one of the host's own, such as 192.0.2.2")
 
@@ -96,7 +99,8 @@ class Admission:
                 detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
             )
         self._use_token(request)
-        self._name_in_own_file(own.source, request.address, layout)
+        if not request.other_cluster:
+            self._name_in_own_file(own.source, request.address, layout)
         ca_certificate = host.required_text(layout.ca_certificate)
         certificate = ca.sign(
             request.certificate,
@@ -130,6 +134,10 @@ class Admission:
                 f"the cluster has a member {request.name} that runs",
                 hint="Give this host another name: --name NAME. If it was this host itself, try again in half a minute.",
             )
+        pair = cluster.settings.pair
+        if pair is not None and request.name.lower() in map(str.lower, pair.members):
+            # PostgreSQL would take one for the other as a synchronous standby.
+            raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
         used = JoinToken(token.secret, token.expires, request.name, mark)
         written = self._store.write_tokens(join_tokens.replaced(tokens, used, now), expect=revision, budget=_STORE_WITHIN)
         if not isinstance(written, Applied):

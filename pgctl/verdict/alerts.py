@@ -369,7 +369,8 @@ def _text(verdict: Verdict, me: str, failover: str = "") -> str:
     """Returns the text of an alert: what happened, how the cluster is now, and what to do."""
     lines = [f"{verdict.scope}: {failover}"] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
-    lines += [f"{label}: {text}" for label, text in verdict.lines if label == judge.COMMITS]
+    alerted = {judge.COMMITS, *(label for feature in judge.extensions() for label in feature.alerted)}
+    lines += [f"{label}: {text}" for label, text in verdict.lines if label in alerted]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:
         lines += finding.summary
     lines.append(f"As seen by {me}.")

@@ -69,6 +69,10 @@ class Extension(NamedTuple):
 
     checks: tuple[Check, ...] = ()
     lines: Callable[[Reading], Iterable[tuple[str, str]]] = lambda reading: ()
+    alerted: tuple[str, ...] = ()
+    """The labels of the lines that an alert includes."""
+    gauges: Callable[[Reading], Iterable[tuple[str, str, float]]] = lambda reading: ()
+    """Gives (name, meaning, value) for `/metrics`."""
 
 
 def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:

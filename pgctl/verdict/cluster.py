@@ -21,6 +21,7 @@ from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.quotes import Quote, Subject
 from pgctl.model.trials import Trial
+from pgctl.model.values import pair as pair_setting
 from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
@@ -35,7 +36,8 @@ def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     name = cluster.leader_name or ""
     for problem in _problems(cluster, reading).get(name, ()):
         remedy = _fix(cluster, reading, name) if name else _without_leader(cluster, reading)
-        yield Fact(problem, _seen(cluster, reading, name), remedy, name, cause=_cause(cluster, reading, name))
+        cause = _cause(cluster, reading, name)
+        yield Fact(problem, _seen(cluster, reading, name), remedy, name, cause=cause, follows=(("pair-waits", ""),))
 
 
 def _job_failure(cluster: Cluster, reading: Reading, name: str) -> Quote | None:
@@ -216,6 +218,11 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             )
         elif name in cluster.settings.slots:
             owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")
+        elif name == pair_setting.SLOT and cluster.settings.pair is not None:
+            owner = f"the standby cluster {cluster.settings.pair.partner}"
+            remedy = (
+                "let it catch up, or if it is permanently lost, run `pgctl unpair`. The WAL goes before the disk is full"
+            )
         elif cluster.upgrade.keeps(name):
             owner = f"the rollback to PostgreSQL {cluster.upgrade.former}"
             remedy = (

@@ -172,6 +172,8 @@ def _level(reading: Reading, draft: Verdict) -> Level:
 
 def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
     """Returns the sentence that follows the level in the headline."""
+    if level is Level.DOWN and (waits := next((each for each in draft.needs_person if each.check == "pair-waits"), None)):
+        return f"No writes: {waits.problem}."
     if level is Level.DOWN:
         return "The standby cluster has no leader." if _is_standby_cluster(reading) else f"No writes: {draft.writes.why}."
     leader = draft.writes.primary or _standby_leader(reading)

@@ -12,11 +12,14 @@ from pgctl.model.cluster import Cluster, Status
 from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter
+from pgctl.model.member import PendingParameter, Role
+from pgctl.model.partner import Link, Report, write_link
 from pgctl.model.peer_status import AccessProblem
 from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.settings import read as read_settings
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.pair import Address, Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
@@ -91,6 +94,20 @@ def backups(**state) -> Reading:
 def proxies(**probe) -> Reading:
     stored = cluster(settings=Settings(proxy=Proxy(HOSTS)))
     return read(stored, own={name: {"proxy": {"leader": "db1", **probe}} for name in NAMES})
+
+
+def paired(*, silent_for=0.0, writes=True, streams=True, **record) -> Reading:
+    """The primary cluster of a pair, whose partner last answered that many seconds ago."""
+    pair = Pair("id", "prod-dr", first=True)._replace(**record)
+    own = Report("id", "prod", "db1", accepts_writes=writes, members=dict.fromkeys(NAMES, Address()))
+    failure = "dr1: no answer within 2.0 s" if silent_for else ""
+    link = Link(own, Report("id", "prod-dr", "dr1", streams=streams), silent_for, failure)
+    return read(cluster(settings=Settings(pair=pair)), own={"db1": {"pair": write_link(link)}})
+
+
+def without_wal() -> Reading:
+    following = cluster(settings=read_settings({"standby_cluster": {"host": "old.example"}})[0])
+    return read(site.changed(following, "db1", role=Role.STANDBY_LEADER))
 
 
 _BEHIND = Lsn(END - 2 * GB)
@@ -186,6 +203,12 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "subscription": (read(cluster(settings=Settings(synchronous_mode=SyncMode.ON)), own=_SUBSCRIPTION),),
     "unlogged": (on("db1", unlogged_tables=["shop.public.carts"]),),
     "scheduled-switchover": (read(cluster(failover_request=FailoverRequest("db1", "db4", NOW + timedelta(days=1)))),),
+    "pair-waits": (paired(silent_for=40.0, writes=False),),
+    "pair-link": (paired(silent_for=40.0),),
+    "pair-names": (paired(members={"db2": Address()}),),
+    "pair-proxies": (paired(leader="dr1", proxy=Proxy({"dr1": "198.51.100.1"})),),
+    "remote-primary": (without_wal(),),
+    "standby-cluster": (paired(streams=False),),
     "notify": (on("db1", alerts={"failure": "the webhook answered 404"}),),
     "open-api": (read(member("db1", warnings=(RestSection(listen_host="192.0.2.1").warning,))),),
     "upgrade": (read(cluster(upgrade=UpgradePlan(17, LIVE, Step.FOLLOWING, "db1", first="db3", former=15))),),

@@ -181,13 +181,15 @@ def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
 def _verdict(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     """A scrape asks no other member: their keys in the DCS stand in. The worst of all members' verdicts counts."""
     wall = Wall(snapshot.view.wall + now - snapshot.view.now)
-    verdict = judge.judge(overview.reading(snapshot, NO_ANSWERS, now, wall))
+    reading = overview.reading(snapshot, NO_ANSWERS, now, wall)
+    verdict = judge.judge(reading)
     checks = ",".join(sorted({finding.check for finding in verdict.needs_person}))
     return [
         Sample("pgctl_verdict", "0 healthy, 1 degraded, 2 down, 3 unknown, as this member sees it", verdict.level.number),
         Sample("pgctl_verdict_info", "1; the label has the ids of the checks that need a person", 1,
                labels={"checks": checks}),
         Sample("pgctl_failover_ready", "1 if a standby would replace a lost leader", bool(verdict.failover.candidates)),
+        *(Sample(*gauge) for feature in judge.extensions() for gauge in feature.gauges(reading)),
     ]  # fmt: skip
 
 

@@ -4,13 +4,14 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
-from pgctl.backup import contents, schedule
+from pgctl.backup import contents, repository, schedule
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model import health
 from pgctl.model.backup import Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import LastBackup
@@ -106,13 +107,16 @@ class Checks:
     def tick(self) -> None:
         handle = self._handle
         view, now = handle.view(), handle.runner.clock.now()
-        if not was_read(view) or not handle.location(view):
+        if was_read(view) and not handle.location(view) and view.leads and handle.state(view).repository:  # turned off
+            with suppress(StoreUnreachable, OutcomeUnknown):
+                handle.update(schedule.without_repository)
+        # The members of a paired standby cluster get the keys and check them, as they may have to use them at any time.
+        if not was_read(view) or not (handle.location(view) or repository.of_partner(view.settings, handle.ordinal)):
             self._subject = None
-            if was_read(view) and view.leads and handle.state(view).repository:  # it was turned off
-                with suppress(StoreUnreachable, OutcomeUnknown):
-                    handle.update(schedule.without_repository)
             return
-        state, primary, own = handle.state(view), is_primary(view), handle.own_digest()
+        state = handle.state(view)
+        primary = is_primary(view) and bool(handle.location(view))
+        own = handle.own_digest()
         subject = (own, state.configuration, primary and (view.server.system_identifier, view.server.timeline))
         if subject != self._subject:
             self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
@@ -139,8 +143,9 @@ class Checks:
     def _ask_for_keys(self, view: ReadView) -> None:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
         others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
+        of_partner = [each for each in health.of_partner(view.cluster) if each.api_url]
         body = {"step": "share", "which": self._handle.ordinal, "to": view.me}
-        for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name):
+        for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
             call = ApiCall(member.name, member.api_url or "", "POST", schema.BACKUP_REPOSITORY, body)
             with suppress(PgctlError):
                 if self._handle.runner.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:

@@ -21,6 +21,7 @@ from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import ReadView, was_read
 from pgctl.model import backup as backups
+from pgctl.model import health
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState
 from pgctl.model.values import json_values
 from pgctl.postgresql.config import own_file
@@ -129,7 +130,8 @@ def take_step(runner: LongCommands, command: Command) -> Document:
 
 
 def _share(handle: RepositoryHandle, view: ReadView, state: RepositoryState, name: str) -> None:
-    own, member = pgbackrest.read_own(handle.runner.server.instance, handle.ordinal), view.cluster.member(name)
+    own = pgbackrest.read_own(handle.runner.server.instance, handle.ordinal)
+    member = health.at_either_site(view.cluster, name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
     body = {"step": "install", "which": handle.ordinal, "repository": own.as_mapping()}

@@ -28,6 +28,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import LITTLE_WAL, SlotPlan, WantedSlot
+from pgctl.model.values import pair as pair_setting
 
 UP = (Phase.PRIMARY, Phase.STANDBY)
 _GIVEN_UP = (
@@ -185,6 +186,7 @@ def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -
     for name in wanted_slots.unusable(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
     known = {*want, *by_slot, *wanted_slots.permanent(view)}  # a member that may not be promoted keeps only some of them
+    known.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
     for slot in view.server.slots:
         if slot.name in gone and slot.name not in known:
             yield (

@@ -122,6 +122,8 @@ class StartStandby(Job, name="start", owns=Owns.SERVER, event="start", state=Sta
 
     conf: ServerConfig = ServerConfig()
     archive_first: bool = False
+    resume_poolers: bool = False
+    """The next primary is in another cluster, and does not resume the poolers that this member has paused."""
 
 
 class StartPrimary(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):

@@ -11,9 +11,12 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.lsn import Lsn
-from pgctl.model.values import json_values
+from pgctl.model.values import json_values, merge
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
+
+OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", *merge.SLOTS)
+"""What each site has for itself, besides `postgresql.poolers`. Nobody would consume a slot at the other site."""
 
 SLOT = "pgctl_standby_cluster"
 """The replication slot that the primary cluster keeps for the standby cluster."""

@@ -8,11 +8,12 @@ from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
-from pgctl.model import health, partner
+from pgctl.model import addresses, health, partner
 from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Pair
-from pgctl.pair import readiness
+from pgctl.pair import networks, readiness
 from pgctl.pair.agent import link, remote_primary
 from pgctl.pair.rules import protocol, reports
 from pgctl.primitives.errors import RequestRefused
@@ -87,9 +88,21 @@ def _admit(runner: LongCommands, command: Command) -> Document:
         if same := readiness.common_names(asked.members, (member.name for member in health.with_silent(cluster))):
             raise RequestRefused(f"{cluster.scope} has a member {same[0]} too", hint="Name this one with --name.")
         pair = Pair(asked.id, asked.partner, first=True, members=asked.members)
+        cluster = cluster._replace(config=_admitting_both_sites(runner, cluster, command))
         _store(runner, cluster, pair, command)
     report = reports.own_report(runner.services.published_state.last_view, pair, cluster.scope)
     return partner.write_report(report._replace(settings=cluster.config))
+
+
+def _admitting_both_sites(runner: LongCommands, cluster: Cluster, command: Command) -> Document | None:
+    theirs = json_values.text(command.body.get("network"))
+    place = addresses.host_port(runner.services.published_state.last_view.host.conn_url)
+    if theirs is None or place is None or cluster.config is None:
+        return cluster.config
+    try:
+        return networks.admitting(cluster.config, (networks.of_address(place[0]), theirs))
+    except ValueError as error:
+        raise RequestRefused(f"the networks of the two sites are not known: {error}") from error
 
 
 def _switch(runner: LongCommands, command: Command) -> Document:

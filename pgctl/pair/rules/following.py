@@ -7,15 +7,12 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView
 from pgctl.model import addresses, settings
-from pgctl.model.values import json_values, merge
+from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Pair, Step
+from pgctl.model.values.pair import OWN_SETTINGS, Pair, Step
 from pgctl.pair.rules import protocol
 
 Document = Mapping[str, object]
-
-OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", *merge.SLOTS)
-"""What each site has for itself, besides `postgresql.poolers`. Nobody would consume a slot at the other site."""
 
 FROM_REPOSITORY = (
     'pgbackrest --config="$(pwd -P).pgbackrest/pgbackrest.conf" --stanza=pgctl --pg1-path="$PWD" archive-get %f %p'

@@ -10,7 +10,7 @@ from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, R
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.config.sections import Configuration
-from pgctl.model import addresses
+from pgctl.model import addresses, health
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT
 from pgctl.primitives.errors import PgctlError, RequestRefused
@@ -67,7 +67,8 @@ def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
 def _spread(runner: LongCommands, name: str, body: Mapping[str, object]) -> None:
     """The client verifies the member's certificate before the secret is sent."""
     cluster = runner.services.published_state.last_view.cluster
-    member, ctl = cluster.member(name) if cluster else None, runner.own.read().ctl
+    member = health.at_either_site(cluster, name) if cluster else None
+    ctl = runner.own.read().ctl
     if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")
     call = ApiCall(name, member.api_url or "", "POST", schema.ROTATE, body)

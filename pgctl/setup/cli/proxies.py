@@ -134,7 +134,7 @@ def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> No
         worker.run([_STOP, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
         cluster = proxy_host.change(context, cluster, choose)
         proxy = proxy_host.stored(cluster)
-        site = proxy_host.site(text, proxy, cluster.settings.postgresql)
+        site = proxy_host.site(text, proxy, cluster.settings.postgresql, cluster.settings.pair)
         services.apply(proxy, site, hosts.LAYOUT, context.clock.wall())
     finally:
         worker.run([_START])

@@ -17,6 +17,7 @@ from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
+from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
@@ -67,7 +68,7 @@ def identity(text: str) -> tuple[str, str]:
         raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
 
 
-def site(text: str, proxy: Proxy, for_all: Mapping[str, object]) -> Site:
+def site(text: str, proxy: Proxy, for_all: Mapping[str, object], pair: Pair | None = None) -> Site:
     """`text` is this host's configuration, and `for_all` the cluster's section `postgresql`."""
     own, interfaces, (name, address) = configuration.section(text, "postgresql"), services.read_interfaces(), identity(text)
     api = addresses.split(str(configuration.section(text, "restapi").get("connect_address")), configuration.REST_PORT)
@@ -80,6 +81,7 @@ def site(text: str, proxy: Proxy, for_all: Mapping[str, object]) -> Site:
         _superuser(own),
         access.primary_rules({**for_all, **own}),
         api[1] if api else configuration.REST_PORT,
+        tuple(pair.proxy.hosts.items()) if pair and pair.proxy else (),
     )
 
 
@@ -155,5 +157,6 @@ def _apply(context: CommandContext, cluster: Cluster, text: str) -> None:
         context.warn(f"{name} is not in the setting proxy, so its proxies are stopped until its agent runs")
         services.stop(programs.ALL, hosts.LAYOUT)
         return
-    for unit in services.apply(proxy, site(text, proxy, cluster.settings.postgresql), hosts.LAYOUT, context.clock.wall()):
+    here = site(text, proxy, cluster.settings.postgresql, cluster.settings.pair)
+    for unit in services.apply(proxy, here, hosts.LAYOUT, context.clock.wall()):
         context.print_message(f"{unit} has its new configuration")

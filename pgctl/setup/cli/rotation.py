@@ -38,7 +38,7 @@ class Rotation:
         """Asks every member how far it is, and changes nothing."""
         self._context, self._secret, self._mark = context, secret, ""
         self.cluster = context.read_cluster()
-        self.members = {str(each.name): each for each in sorted(health.with_silent(self.cluster), key=lambda it: it.name)}
+        self.members = {str(each.name): each for each in _of_both_sites(self.cluster)}
         _check(self.cluster, secret)
         for status in member_operations.ask_status(context, tuple(self.members.values())):
             if not status.body:
@@ -48,6 +48,7 @@ class Rotation:
         self._found = self._ask(Step.REPORT, *self.members)
         self.holder = progress.holder(self._found)
         """The member that has the secret of an unfinished change."""
+        self._partner_voters: Sequence[EtcdStatus] = ()
         self._voters()
 
     def has(self, mark: str) -> bool:
@@ -84,7 +85,7 @@ class Rotation:
     def _check_members(self) -> None:
         """A host that has joined meanwhile may have the old secret only."""
         self.cluster = self._context.read_cluster()
-        if new := {each.name for each in health.with_silent(self.cluster)} - self.members.keys():
+        if new := {each.name for each in _of_both_sites(self.cluster)} - self.members.keys():
             raise PgctlError(f"{', '.join(sorted(new))} has joined meanwhile")
 
     def _change_roles(self) -> Sequence[str]:
@@ -129,13 +130,18 @@ class Rotation:
         voters = self._voters()
         for witness in (each for each in voters if each.name not in self.members):
             self._check_witness(witness.name, witness.url)
-        leader = next((each.name for each in voters if each.leads), None)
-        return sorted(self.members, key=lambda name: name == leader)
+        leaders = {each.name for each in voters if each.leads}
+        return sorted(self.members, key=lambda name: name in leaders)
 
     def _voters(self) -> Sequence[EtcdStatus]:
         """The members of the etcd that a change of the CA restarts. Raises RequestRefused unless all are healthy."""
         options = self._context.own_etcd if self._secret is Secret.CA else None
         voters = etcd_members.read_voting_members(options, self._context.clock, _ANSWER_WITHIN) if options else ()
+        places = filter(None, (addresses.host_port(each.api_url or "") for each in health.of_partner(self.cluster)))
+        if options and (of_partner := [addresses.join(place[0], configuration.CLIENT_PORT) for place in places]):
+            at_partner = {**options, "hosts": of_partner}
+            self._partner_voters = etcd_members.read_voting_members(at_partner, self._context.clock, _ANSWER_WITHIN)
+        voters = (*voters, *self._partner_voters)
         for each in voters:
             if each.problem:
                 raise RequestRefused(
@@ -150,6 +156,11 @@ class Rotation:
         except OSError as error:
             raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
         if not ca.is_issued_by(shown, authority.anchor_of(hosts.LAYOUT)):
+            if any(each.name == name for each in self._partner_voters):  # it has to ask a member of its own cluster
+                hint = (
+                    f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
+                )
+                raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
             member, token = hosts.new_token(self._context).split()[-2:]
             hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
             raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
@@ -162,6 +173,12 @@ class Rotation:
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
         return {each.call.name: _progress(member_operations.read_answer(each)) for each in answers}
+
+
+def _of_both_sites(cluster: Cluster) -> list[Member]:
+    """Returns the members, and after them those of the standby cluster, which has the same CA and passwords."""
+    own = sorted(health.with_silent(cluster), key=lambda member: member.name)
+    return own + sorted(health.of_partner(cluster), key=lambda member: member.name)
 
 
 def _progress(result: MemberResult) -> Progress:
@@ -181,6 +198,9 @@ def _check(cluster: Cluster, secret: Secret) -> None:
         raise RequestRefused("no secret is changed in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint="`pgctl explain` says why.")
+    if cluster.settings.pair is not None and not cluster.settings.pair.is_primary:
+        hint = f"Run this on a member of {cluster.settings.pair.partner}: it changes both clusters."
+        raise RequestRefused("a standby cluster has the passwords and the CA of its primary cluster", hint=hint)
     if secret is Secret.PASSWORDS and cluster.settings.standby_cluster:
         hint = "Change them there, and here by hand: docs/how-to/secrets.md."
         raise RequestRefused("a standby cluster has the roles of its primary cluster", hint=hint)

@@ -9,6 +9,7 @@ certificates that they belong to the cluster. pgctl-haproxy.service has the rout
 """
 
 import ipaddress
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
@@ -73,6 +74,8 @@ class Site(NamedTuple):
     superuser: tuple[str, str]
     pg_hba: tuple[str, ...]
     rest_port: int = REST_PORT
+    partner_hosts: tuple[tuple[str, str], ...] = ()
+    """Names and addresses of a paired cluster's hosts. The primary may be there; readers stay at this site."""
 
 
 def wanted(proxy: Proxy) -> tuple[Program, ...]:
@@ -114,22 +117,24 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
     def bind(port: int) -> str:
         return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if site.has_ipv6 else "")
 
-    def servers(port: int, options: str) -> str:
-        places = {name: addresses.join(host, port) for name, host in proxy.hosts.items()}
+    everywhere = {**dict(site.partner_hosts), **proxy.hosts}
+
+    def servers(hosts: Mapping[str, str], options: str) -> str:
+        places = {name: addresses.join(host, MEMBER_PORT) for name, host in hosts.items()}
         return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
 
-    checks = "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in proxy.hosts.items())
+    def checks(hosts: Mapping[str, str]) -> str:
+        return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
+
     tls = f"ssl {ca} crt {layout.certificate}"
-    agents = "\n".join(_way_to_agent(name, host, site.rest_port, tls) for name, host in proxy.hosts.items())
+    agents = "\n".join(_way_to_agent(name, host, site.rest_port, tls) for name, host in everywhere.items())
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
     tcp-request connection set-dst str({own}) if here
     tcp-request connection set-src str({own}) if here"""
-    awaited = "\n    ".join(
-        f"server {name} {_SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in proxy.hosts
-    )
+    awaited = "\n    ".join(f"server {name} {_SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in everywhere)
     # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
     to_primary = f"""\
 {hop}
@@ -138,7 +143,7 @@ acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     default-server on-marked-down shutdown-sessions
 .endif
     # No check watches sessions from before a reload: tcp-ut ends them.
-    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 30s")}
+    {servers(everywhere, "track is_primary/{} tcp-ut 30s")}
     {_NOBODY} no-ssl"""
     return f"""\
 {_HEAD}global
@@ -170,12 +175,12 @@ backend is_primary
     # A member is given up five to six seconds after its host was lost, or a good two after its agent ended, but not when
     # that is slow. pgctl-proxy.service does so sooner once another member is the primary.
     default-server inter 250ms fastinter 1100ms downinter 250ms rise 1 fall 3
-    {checks}
+    {checks(everywhere)}
 
 backend is_standby
     {_held_check(f"{READ_CHECK}&")}
     default-server inter 1s rise 1 fall 3
-    {checks}
+    {checks(proxy.hosts)}
 
 # The checks reach the agents through these. A check of its own would have only `inter` for its TLS handshake, which is too
 # short for a busy agent, and would make a new one each time.
@@ -232,14 +237,14 @@ backend pooled
     retries 120
     {hop}
     # PgBouncer does not see the network, so a silent primary is noticed here.
-    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 5s")}
+    {servers(everywhere, "track is_primary/{} tcp-ut 5s")}
     {_NOBODY} no-ssl
 
 backend standbys
 {READ_BALANCE}
     server _primary {_SOCKETS}/primary send-proxy-v2 backup
     {hop} on-marked-down shutdown-sessions
-    {servers(MEMBER_PORT, "track is_standby/{} tcp-ut 30s")}
+    {servers(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.
 frontend member

@@ -157,6 +157,8 @@ def _blocker(cluster: Cluster, view: View, to: int) -> str | None:
     running = (view.server.version or 0) // 10000
     if (why := _not_now(cluster, view)) is not None:
         return why
+    if cluster.settings.pair is not None:
+        return f"the standby cluster {cluster.settings.pair.partner} could not follow: `pgctl upgrade --check` says more"
     if cluster.upgrade.keeper:
         return f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
     return f"the server runs PostgreSQL {running} already" if to <= running else None

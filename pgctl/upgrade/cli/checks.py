@@ -39,10 +39,20 @@ class Check(NamedTuple):
     find: Callable[[Reading], Iterable[Fact]]
 
 
+def _standby_cluster(reading: Reading) -> Iterable[Fact]:
+    if reading.partner:
+        remedy = (
+            "run `pgctl unpair` here and `pgctl leave` on each of its hosts. After the upgrade "
+            "`pgctl token new --standby-cluster` prints the command that makes it again"
+        )
+        yield Fact(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
+
+
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
     Check("host", _ERROR, Way.BOTH, "A member that cannot be upgraded is left behind.", hosts.unreachable),
+    Check("standby-cluster", _ERROR, Way.BOTH, "It could not follow the new version.", _standby_cluster),
     Check("programs", _ERROR, Way.BOTH, "A member without them cannot be upgraded.", hosts.binaries),
     Check("pgbackrest", _ERROR, Way.BOTH, "No WAL would be archived, and no backup taken.", hosts.pgbackrest),
     Check("pg-upgrade", _ERROR, Way.BOTH, "It would refuse, or fail halfway.", hosts.pg_upgrade_errors),

@@ -40,6 +40,7 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
         cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _texts(closed), slots,
         read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits, bool(cluster.pod_namespace),
         json_values.fields(cluster.settings.postgresql.get("parameters")),
+        cluster.settings.pair.partner if cluster.settings.pair else "",
     )  # fmt: skip
 
 

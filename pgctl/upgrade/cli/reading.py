@@ -51,6 +51,8 @@ class Reading:
     """Parameter → its value, and how much of it is in use."""
     in_pods: bool = False
     parameters: Mapping[str, object] = field(default_factory=dict)
+    partner: str = ""
+    """The name of the standby cluster, if this cluster is paired with one."""
     """The server's parameters in the cluster's settings."""
 
     @property

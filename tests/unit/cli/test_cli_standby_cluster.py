@@ -90,7 +90,7 @@ def test_it_is_asked_first_and_no_ends_it(prod: FakeCluster) -> None:
         terminal.until("Promotion of prod?")
         terminal.type("n\n")
         assert terminal.end() == 1
-    assert prod.agent("a").changes() == []
+    assert prod.agent("a").changes() == [("POST", "/pair-request", {"action": "examine"})]
 
 
 def test_what_does_not_come_about_in_time_is_unknown(prod: FakeCluster) -> None:

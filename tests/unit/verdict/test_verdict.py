@@ -172,7 +172,7 @@ def test_lag_is_counted_from_the_leaders_answer():
 @pytest.mark.parametrize("leader", ["a", None])
 def test_a_standby_cluster_is_down_only_without_a_leader(leader):
     cluster = site.cluster("a", "b", leader=leader, settings=Settings(standby_cluster=StandbyCluster("remote")))
-    cluster = site.changed(cluster, "a", role="standby_leader") if leader else cluster
+    cluster = site.changed(cluster, "a", role="standby_leader", replication_state="streaming") if leader else cluster
     reading = read(cluster)
     answers = tuple(replace(one, role="standby_leader", primary=False) if one.primary else one for one in reading.answers)
     verdict = judge.judge(replace(reading, answers=answers))

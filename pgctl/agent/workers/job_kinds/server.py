@@ -17,6 +17,8 @@ PROMOTE_WITHIN = 300.0
 
 def start_standby(steps: Steps, job: StartStandby) -> str:
     steps.poolers.leave()
+    if job.resume_poolers:
+        steps.poolers.resume()
     return steps.start_standby(job.conf, archive_first=job.archive_first)
 
 

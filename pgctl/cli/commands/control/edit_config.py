@@ -21,6 +21,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import merge, parameter_names, postgresql_section
+from pgctl.model.values import pair as pair_setting
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.primitives.units import show_list
 
@@ -186,6 +187,7 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     stored = cluster.config or {}
     if merge.same(stored, changed):
         return context.print_output(render(cluster, changed, {}, changed=False))
+    _check_pair(cluster, changed)
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     checked = settings_operations.check_parameters(context, cluster, stored, changed)
     errors = (*new_errors(stored, changed), *checked.rejected)
@@ -206,6 +208,21 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             hint="Run the command again: it starts from the settings as they are now.",
         )
     return context.print_output(render(cluster, changed, checked.restarts, changed=True))
+
+
+def _check_pair(cluster: Cluster, changed: Mapping[str, object]) -> None:
+    """Raises PgctlError for a change of the record of a pair, or one that the primary cluster would overwrite."""
+    pair = cluster.settings.pair
+    stored = cluster.config or {}
+    if pair is None:
+        return
+    edited = {key for key in (*stored, *changed) if not merge.same(stored.get(key), changed.get(key))}
+    if "pair" in edited:
+        hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
+        raise PgctlError("nothing was stored: the agents keep the setting pair", hint=hint)
+    if not pair.is_primary and (shared := sorted(edited - set(pair_setting.OWN_SETTINGS))):
+        problem = f"nothing was stored: {cluster.scope} gets {', '.join(shared)} from {pair.partner}"
+        raise PgctlError(problem, hint=f"Run this on a member of {pair.partner}.")
 
 
 def render(cluster: Cluster, config: Mapping[str, object], restarts: Restarts, *, changed: bool) -> CommandOutput:

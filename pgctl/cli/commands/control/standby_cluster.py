@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, monitor
 from pgctl.cli.operations import settings as settings_operations
@@ -62,18 +62,30 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 def promote_cluster(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     """Make a standby cluster accept writes.
 
-    Its leader is promoted. The remote primary that it followed is not stopped: make sure that it accepts no more writes.
+    In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
+    answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
+    WAL that is missing here; --force skips these checks.
     """
     return run(context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force)
 
 
 def run(context: CommandContext, name: str | None, change: RoleChange, force: bool) -> ExitCode:
     cluster = context.read_cluster(name)
+    promotes = change.section is None
+    if (pair := cluster.settings.pair) is not None:
+        if promotes:
+            return other_site.roles().promote(context, cluster, force=force)
+        hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
+        raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
     if settings.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
+        if promotes:  # an earlier run may have been interrupted
+            other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
     if not force:
-        forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *plan(cluster, change))
+        complete = other_site.remote().check(context, cluster) if promotes and context.own_words else None
+        steps = plan(cluster, change) if complete is None else (complete, f"{cluster.leader_name} will be promoted.")
+        forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *steps)
     started = context.clock.now()
     action = f"{change.action} of {cluster.scope}"
     remark = settings_operations.change(context, cluster, {"standby_cluster": change.section}, action)
@@ -82,6 +94,8 @@ def run(context: CommandContext, name: str | None, change: RoleChange, force: bo
     if missing is not None:
         detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
         return context.print_output(render(now, change, "unknown", detail, ExitCode.UNKNOWN))
+    if promotes:
+        other_site.remote().finish(context, now)
     detail = f"{now.leader_name} is {change.leader_title} after {seconds}"
     return context.print_output(render(now, change, "done", f"{detail}, {remark}" if remark else detail))
 

@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import choices, options, target
+from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
@@ -34,6 +34,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
     shell_complete=choices.members,
 )
 @click.option("--site", metavar="NAME", help="Make the best standby in this site the new leader.")
+@click.option("--to-cluster", metavar="NAME", help="Make the standby cluster of this name the primary cluster.")
 @click.option("--allow-slot-loss", is_flag=True, help="Accept a candidate on which logical slots are not ready.")
 @click.option("--allow-hazard", is_flag=True, help="Accept a candidate with a hazard, such as a missing locale or library.")
 @options.scheduled
@@ -50,6 +51,7 @@ def switchover(
     scheduled: str | None,
     allow_slot_loss: bool,
     allow_hazard: bool,
+    to_cluster: str | None,
     **how: bool,
 ) -> ExitCode:
     """Make another member the leader, without losing data.
@@ -65,6 +67,12 @@ def switchover(
     if site == "":
         raise UsageError("--site needs the name of a site")
     found = context.read_cluster(cluster)
+    if to_cluster is not None:
+        if leader or candidate or site or scheduled:
+            hint = "The leader of that cluster is promoted, at once. Switch over inside it first to choose the member."
+            raise UsageError("--to-cluster takes no member, site or time", hint=hint)
+        wait = not how["no_wait"]
+        return other_site.roles().switch(context, found, to_cluster, dry_run=how["dry_run"], wait=wait, force=how["force"])
     request = FailoverRequest(
         leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard, site=site
     )

@@ -11,10 +11,10 @@ from pgctl.cli import connection_strings, options, target
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
-from pgctl.model import addresses
+from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT
+from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
@@ -128,15 +128,28 @@ def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bo
 def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = True) -> Destination:
     """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
     proxy, tls = cluster.settings.proxy, _has_tls(cluster)
-    if proxy is None or not proxy.hosts:
+    pair = cluster.settings.pair
+    partner_lacks_proxies = pair is not None and bool(pair.leader) and not pair.proxy.hosts and not host
+    if proxy is None or not proxy.hosts or partner_lacks_proxies:
         if host:
             raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
-        places = tuple(select_hosts(cluster, "any", None))
+        of_partner = (addresses.host_port(member.conn_url or "") for member in health.of_partner(cluster))
+        places = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, of_partner)))
         return Destination(places, "standby" if reads else "primary", tls=tls)
-    pooled = proxy.pooler and pooler and not reads
+    partner = Proxy(pooler=True) if pair is None or not pair.proxy.hosts or host else pair.proxy
+    pooled = proxy.pooler and partner.pooler and pooler and not reads
     port = POOLER_PORT if pooled else READ_PORT if reads else WRITE_PORT
     places = tuple((entry.strip("[]"), port) for entry in ((host,) if host else proxy.entries))
+    places = _primary_site_first(cluster, places, [(entry, port) for entry in partner.entries])
     return Destination(places, proxied=True, pooled=pooled, tls=tls)
+
+
+def _primary_site_first(
+    cluster: Cluster, own: Sequence[tuple[str, int]], of_partner: Sequence[tuple[str, int]]
+) -> tuple[tuple[str, int], ...]:
+    """Joins the places of both sites. The proxies of either site lead to the primary, wherever that is."""
+    pair = cluster.settings.pair
+    return (*own, *of_partner) if pair is None or pair.is_primary else (*of_partner, *own)
 
 
 def _has_tls(cluster: Cluster) -> bool:
@@ -145,7 +158,8 @@ def _has_tls(cluster: Cluster) -> bool:
 
 def expiry(cluster: Cluster, to: Destination) -> str | None:
     """Says that a string which lists hosts goes out of date; None for one that names the virtual address."""
-    if cluster.settings.proxy and cluster.settings.proxy.virtual_address:
+    pair = cluster.settings.pair
+    if cluster.settings.proxy and cluster.settings.proxy.virtual_address and (pair is None or pair.proxy.virtual_address):
         return None
     named = "only this one host, and fails when that is lost" if len(to.places) == 1 else "the hosts that are there now"
     return f"This string names {named}. Print it again whenever a host has joined."

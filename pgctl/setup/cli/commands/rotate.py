@@ -76,7 +76,7 @@ def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
     change.run(rotation.new_passwords)
     context.print_message(
         f"The new passwords are in {LAYOUT.configuration} on every member. Applications keep theirs.",
-        "Give them to whoever else uses these accounts: Prometheus (restapi.reader), scripts, a standby cluster.",
+        "Give them to whoever else uses these accounts: Prometheus (restapi.reader), scripts, an unpaired standby cluster.",
     )
 
 

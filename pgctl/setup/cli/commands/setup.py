@@ -21,9 +21,14 @@ from pgctl.setup.steps import Call
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
-_ORIGINS = features.load_origin()
-_origin_options: Callable[[Callable[..., None]], Callable[..., None]] = _ORIGINS.options
+_ORIGINS = features.load_origins()
 _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
+
+
+def _origin_options(command: Callable[..., None]) -> Callable[..., None]:
+    for origin in _ORIGINS:
+        command = origin.options(command)
+    return command
 
 
 @options.command("setup", formatted=False)
@@ -79,7 +84,8 @@ def setup(
     """
     placed = placement.read(site)
     front = proxies.take(wanted)
-    origin: Origin = _ORIGINS.take(context, wanted)
+    origins = [each.take(context, wanted) for each in _ORIGINS]  # each removes its own options
+    origin: Origin = next(filter(None, origins))
     hosts.act_as_owner()
     here = hosts.read_host(context, etcd)
     if not dry_run:
@@ -145,7 +151,8 @@ def setup(
         context.print_message(
             "\nReplication is synchronous: commits will wait for a standby, so that a failover loses none."
         )
-    context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
+    serves = "accepts writes" if cluster.settings.standby_cluster is None else "follows its source, and accepts no writes"
+    context.print_message(f"\nThe cluster {serves}. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
     if site is not None:

@@ -15,13 +15,19 @@ from pgctl.setup.cli import hosts
 @options.command("token")
 @click.argument("what", type=click.Choice(["list", "new", "delete"]), default="list")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
-def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
+@click.option("--standby-cluster", is_flag=True, help="With `new`: for the first host of a standby cluster at another site.")
+def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_cluster: bool) -> None:
     """Create, list and revoke the tokens by which hosts join.
 
     `new` prints the command to run on another host. A token is valid for one use within an hour; `delete` revokes it.
     """
     if ids and what != "delete":
         raise UsageError(f"`token {what}` takes no ID")
+    if standby_cluster:
+        if what != "new":
+            raise UsageError("--standby-cluster belongs to `token new`")
+        context.print_text(f"{_for_standby_cluster(context)}\n")
+        return
     if what == "new":
         context.print_text(f"{hosts.new_token(context)}\n")
         return
@@ -36,6 +42,18 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
     if not isinstance(store.write_tokens(kept, expect=revision, budget=context.budget()), Applied):
         raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
     context.print_message(f"revoked: {', '.join(ids)}")
+
+
+def _for_standby_cluster(context: CommandContext) -> str:
+    """Creates a token, and returns the command that makes a standby cluster with it. Raises PgctlError."""
+    cluster = context.read_cluster(journal=False)
+    if cluster.settings.pair is not None:
+        hint = "Its further hosts join by `pgctl token new` there. To replace it, run `pgctl unpair` first."
+        raise RequestRefused(f"{cluster.scope} is paired with {cluster.settings.pair.partner} already", hint=hint)
+    member, secret = hosts.new_token(context).split()[-2:]
+    proxy = cluster.settings.proxy
+    proxies = "" if proxy is None or not proxy.hosts else " --pooler" if proxy.pooler else " --proxy"
+    return f"pgctl setup --standby-of {member} --token {secret} --cluster {cluster.scope}-dr{proxies}"
 
 
 def _render(context: CommandContext, tokens: tuple[JoinToken, ...]) -> CommandOutput:

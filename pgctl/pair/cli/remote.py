@@ -1,0 +1,50 @@
+"""What `promote-cluster` checks and arranges when the remote primary is no partner, such as a plain PostgreSQL server."""
+
+from pgctl.cli.context import CommandContext
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.pair.cli import roles
+from pgctl.pair.readiness import Examination, Remote
+from pgctl.primitives.errors import PgctlError, RequestRefused
+
+_OVERRIDE = "--force promotes all the same."
+
+
+def check(context: CommandContext, cluster: Cluster) -> str | None:
+    """Returns a sentence if the remote primary has stopped and all its WAL is here, and None if that is not known.
+
+    Raises RequestRefused if it is known to accept writes, or to have WAL that is missing here.
+    """
+    leader = cluster.leader_member
+    if leader is None:
+        return None
+    try:
+        examined = json_values.record(Examination, roles.request(context, leader, "examine"))
+    except PgctlError as error:  # such as a leader that runs Patroni
+        context.warn(f"the remote primary could not be checked: {error.message}")
+        return None
+    refused = f"no promotion of {cluster.scope}"
+    if examined.remote == Remote.WRITABLE:
+        hint = f"Stop it cleanly, or run `pgctl demote-cluster` there. {_OVERRIDE}"
+        raise RequestRefused(refused, detail="the remote primary still accepts writes", hint=hint)
+    if examined.remote == Remote.UNKNOWN:
+        return None
+    if not examined.has_all_wal:
+        detail = f"the remote primary has stopped, but {leader.name} has not replayed its shutdown checkpoint"
+        hint = f"Try again in a moment. If it crashed: start it, let {leader.name} stream, and stop it cleanly. {_OVERRIDE}"
+        raise RequestRefused(refused, detail=detail, hint=hint)
+    return f"The remote primary has stopped, and {leader.name} has replayed all its WAL, up to the shutdown checkpoint."
+
+
+def finish(context: CommandContext, cluster: Cluster) -> None:
+    """Has the agents' superuser get its password, if the cluster has come from a plain server. Raises PgctlError."""
+    leader = cluster.leader_member
+    if leader is None or not json_values.flag(cluster.settings.postgresql.get("use_unix_socket")):
+        return
+    try:
+        changed = roles.request(context, leader, "own-superuser").get("changed")
+    except PgctlError as error:
+        context.warn(f"the superuser's password could not be checked: {error.message}")
+        return
+    if changed:
+        context.print_message("The superuser now has the password in the members' files, by which the agents log in.")

@@ -1,0 +1,199 @@
+"""`switchover --to-cluster`, and `promote-cluster` in a pair. The agents do the work, so Ctrl-C interrupts nothing."""
+
+from collections.abc import Callable, Mapping
+from datetime import UTC
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import RequestOutcome
+from pgctl.cli.output import formats, prompt
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member, MemberName
+from pgctl.model.partner import Link, Report
+from pgctl.model.values import json_values
+from pgctl.model.values.pair import Pair, Step
+from pgctl.pair import readiness
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.units import Seconds, show_seconds, show_span
+from pgctl.rest import schema
+
+_POLL_INTERVAL = Seconds(0.25)
+_SWITCH_WITHIN = 360.0
+"""Seconds for a switch, most of them for the checkpoint during which clients still write."""
+_FOLLOWS_WITHIN = 30.0
+_REQUEST_WITHIN = 65.0
+
+
+def switch(context: CommandContext, cluster: Cluster, target: str, *, dry_run: bool, wait: bool, force: bool) -> ExitCode:
+    """Makes `target`, which is this cluster or its partner, the primary cluster. Raises PgctlError."""
+    pair = _pair_with(cluster, target)
+    source = pair.partner if target == cluster.scope else cluster.scope
+    link = read_link(context, cluster, pair)
+    if pair.is_primary == (target == cluster.scope) and link is not None and _report_of(link, target).accepts_writes:
+        return _result(context, "switchover", target, "already so", f"{_report_of(link, target).member} is the primary")
+    if (why := readiness.switch_obstacle(pair, link)) is not None or link is None:
+        raise RequestRefused(f"the switchover to {target} is refused", detail=why or "", hint="`pgctl status` says more.")
+    old = _report_of(link, source)
+    new = _report_of(link, target)
+    if dry_run or not force:
+        context.print_message(*_switch_steps(cluster, link, old, new))
+    if dry_run:
+        return _result(context, "switchover", target, "would be done", "nothing was changed")
+    if not force:
+        prompt.confirm(f"Switch from {source} to {target}?")
+    context.sent_requests.append(f"switchover to {target}")
+    leader = Member(MemberName(old.member), api_url=old.members[old.member].api_url)
+    accepted = request(context, leader, "switch")
+    if not wait:
+        return _result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
+    new = _await_primary(context, cluster, target, accepted, _SWITCH_WITHIN)
+    follows = _await(context, cluster, _FOLLOWS_WITHIN, lambda _, now: _report_of(now, source).streams) is not None
+    after = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
+    detail = f"{new.member} is the primary on timeline {new.timeline}, nothing was lost, and {after}"
+    return _result(context, "switchover", target, "done", detail, ExitCode.DONE if follows else ExitCode.UNKNOWN)
+
+
+def _pair_with(cluster: Cluster, target: str) -> Pair:
+    pair = cluster.settings.pair
+    if pair is None:
+        hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
+        raise RequestRefused(f"{cluster.scope} has no partner at another site", hint=hint)
+    if target not in (cluster.scope, pair.partner):
+        raise RequestRefused(f'there is no cluster "{target}" in this pair', hint=f"Name {cluster.scope} or {pair.partner}.")
+    return pair
+
+
+def _switch_steps(cluster: Cluster, link: Link, old: Report, new: Report) -> list[str]:
+    lag = readiness.lag_of(link)
+    steps = [
+        f"{old.member} will be stopped. {new.member} will be promoted once it has replayed all WAL, and {old.cluster} "
+        f"will follow {new.cluster}.",
+        f"writes would wait: a few seconds at most ({new.cluster} is {show_seconds(lag.seconds if lag else 0)} behind)",
+        "could be lost: nothing",
+    ]
+    if cluster.settings.slots:
+        steps.append(f"The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}.")
+    return steps
+
+
+def promote(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
+    """Makes this cluster of a pair accept writes, without the consent of the other one. Raises PgctlError."""
+    pair = cluster.settings.pair
+    assert pair is not None
+    link = read_link(context, cluster, pair)
+    if pair.is_primary and link is not None and link.own.accepts_writes:
+        return _result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
+    if link is None or (cluster.leader is None and not cluster.settings.pause):
+        raise RequestRefused(f"{cluster.scope} has no leader that answers", hint="`pgctl explain` says why.")
+    context.print_message(*_promotion_warnings(cluster, pair, link))
+    if not force:
+        prompt.confirm(f"Promote {cluster.scope}?")
+    context.sent_requests.append(f"promotion of {cluster.scope}")
+    began = context.clock.now()
+    if cluster.settings.pause:  # any member may be the one that `pgctl start` starts
+        for member in cluster.members:
+            request(context, member, "promote")
+        return _result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
+    leader = Member(MemberName(link.own.member), api_url=link.own.members[link.own.member].api_url)
+    accepted = request(context, leader, "promote")
+    new = _await_primary(context, cluster, cluster.scope, accepted, 2 * cluster.settings.ttl + 60)
+    detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
+    return _result(context, "promotion", cluster.scope, "done", detail)
+
+
+def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
+    """Says what will be lost, and what two sites cannot rule out."""
+    scope = cluster.scope
+    if link.partner is not None and not readiness.is_broken(link):
+        return [
+            f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost.",
+            f"`pgctl switchover --to-cluster {scope}` loses nothing.",
+        ]
+    silence = f"No member of {pair.partner} has answered for {show_span(link.silent_for)}."
+    if pair.is_primary and pair.step is not Step.TAKING_OVER:
+        return [
+            f"{silence} If it was promoted meanwhile, both clusters will accept writes.",
+            f"Once they are in contact {scope} then stops, and sets aside what it has committed.",
+        ]
+    if pair.step is Step.HANDED_OVER:
+        return [
+            f"{silence} {scope} has handed over to it, so it may be accepting writes.",
+            f"Once they are in contact {pair.partner} then stops, and sets aside what it has committed.",
+        ]
+    at = json_values.timestamp(link.own.last_commit or None)[0]
+    last = "is not known" if at is None else f"is of {at.astimezone(UTC):%b %d %H:%M:%S} UTC"
+    return [
+        f"{silence} The last commit that reached {scope} {last}. Later ones will be missing here.",
+        f"If {pair.partner} is only cut off, it still accepts writes. It stops as soon as it reaches {scope}.",
+    ]
+
+
+def request(context: CommandContext, member: Member, action: str) -> Mapping[str, object]:
+    """Asks a member's agent for that action, and returns its answer. Raises PgctlError."""
+    result = member_operations.call(context, member, "POST", schema.PAIR_REQUEST, {"action": action}, _REQUEST_WITHIN)
+    if result.outcome is RequestOutcome.DONE:
+        return json_values.fields(json_values.load(result.body))
+    if result.outcome is RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text, hint="`pgctl status` shows the outcome.")
+    message, _, hint = result.text.partition("  hint: ")
+    raise PgctlError(f"{member.name}: {message}", hint=hint)
+
+
+def read_link(context: CommandContext, cluster: Cluster, pair: Pair) -> Link | None:
+    """Asks the leader, or without one all members, what it knows of both clusters."""
+    members = [each for each in health.with_silent(cluster) if cluster.leader_name in (None, each.name)]
+    answers = member_operations.ask_status(context, members, schema.DETAILED_FOR_POLLS)
+    return readiness.link_in(answers, pair, cluster.leader_name)
+
+
+def _report_of(link: Link, name: str) -> Report:
+    """Returns the report of that cluster, which is empty if it has not been heard."""
+    return link.own if link.own.cluster == name else link.partner or Report(link.own.pair_id, name, "")
+
+
+def _await_primary(
+    context: CommandContext, cluster: Cluster, target: str, accepted: Mapping[str, object], within: float
+) -> Report:
+    """Returns the report of the target's primary. Raises PgctlError if the `accepted` request was withdrawn or declined."""
+    term = json_values.number(accepted.get("term"))
+
+    def is_promoted(pair: Pair, link: Link) -> bool:
+        if pair.term.number > term:
+            why = pair.term.declined or "another promotion came in between"
+            raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
+        for report in filter(None, (link.own, link.partner)):
+            if report.withdrawn and report.cluster != target and report.requests == accepted.get("requests"):
+                raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
+        context.print_status(f"{cluster.scope}: {pair.step}")
+        report = _report_of(link, target)
+        return report.term.number == term and report.accepts_writes
+
+    link = _await(context, cluster, within, is_promoted)
+    if link is None:
+        raise OutcomeUnknown(f"{target} is not known to accept writes", hint="`pgctl status` names the next step.")
+    return _report_of(link, target)
+
+
+def _await(context: CommandContext, cluster: Cluster, within: float, reached: Callable[[Pair, Link], bool]) -> Link | None:
+    """Polls until `reached` holds. Returns None if time is up, or if this cluster waits for a partner that is silent."""
+    deadline = context.deadline(within)
+    while context.clock.now() < deadline:
+        now = context.read_cluster(cluster.scope, journal=False)
+        pair = now.settings.pair
+        link = None if pair is None else read_link(context, now, pair)
+        if pair is not None and link is not None:
+            if reached(pair, link):
+                return link
+            if not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN:
+                return None
+        context.clock.sleep(_POLL_INTERVAL)
+    return None
+
+
+def _result(
+    context: CommandContext, action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE
+) -> ExitCode:
+    line = f"{action} {'to' if action == 'switchover' else 'of'} {target}: {result}, {detail}"
+    value = {"cluster": target, "action": action, "result": result, "detail": detail}
+    return context.print_output(formats.single_result(line, value, code))

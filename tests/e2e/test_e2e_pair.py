@@ -1,0 +1,148 @@
+"""Two paired clusters on real servers: a planned switch and back, an emergency promotion, and the return of the old site."""
+
+import json
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import urllib3
+
+from tests.e2e import cluster as clusters
+from tests.e2e.cluster import STEADY, Cluster
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def pair(tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
+    """Two clusters of one member each, paired by hand as `pgctl setup --standby-of` would."""
+    if reason := clusters.why_not("sqlite"):
+        pytest.skip(reason)
+    with ExitStack() as stack:
+        main = stack.enter_context(Cluster(str(tmp_path / "main"), nodes=1, head_start=True).running())
+        main.query("pg1", "CREATE TABLE told (what text)")
+        remote = {"host": "127.0.0.1", "port": main.plan.node("pg1").port}
+        settings = {**STEADY, "pair": record(main), "standby_cluster": remote}
+        standby = Cluster(str(tmp_path / "dr"), nodes=1, settings=settings, beside=main, head_start=True)
+        main.raw_put("config", json.dumps({**json.loads(main.raw_get("config")), "pair": record(standby, first=True)}))
+        yield main, stack.enter_context(standby.running())
+
+
+def record(partner: Cluster, *, first: bool = False) -> dict[str, object]:
+    (node,) = partner.plan.nodes
+    address = {
+        "api_url": f"http://127.0.0.1:{node.rest_port}/patroni",
+        "conn_url": f"postgres://127.0.0.1:{node.port}/postgres",
+    }
+    return {
+        "id": "e2e",
+        "partner": partner.plan.scope,
+        "first": first,
+        "term": {"number": 1},
+        "members": {node.name: address},
+    }
+
+
+def verdict(cluster: Cluster) -> dict:
+    try:
+        return cluster.api_document(cluster.names[0], "/overview")["verdict"]
+    except urllib3.exceptions.NewConnectionError:  # the agent is starting
+        return {"findings": [], "lines": {}}
+
+
+def await_ready(*both: Cluster) -> None:
+    for cluster in both:
+        cluster.wait("a switch would work", lambda: "ready for a switchover" in str(verdict(cluster)["lines"]))  # noqa: B023
+
+
+def await_finding(cluster: Cluster, check: str) -> None:
+    cluster.wait(f"the finding {check}", lambda: check in [each["check"] for each in verdict(cluster)["findings"]])
+
+
+def succeeds(cluster: Cluster, *words: str) -> str:
+    done = cluster.pgctl(*words)
+    assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(30)
+    return done.stdout
+
+
+def rows(cluster: Cluster) -> set[str]:
+    return {what for (what,) in cluster.query(cluster.names[0], "SELECT what FROM told")}
+
+
+def tell(cluster: Cluster, what: str) -> None:
+    cluster.query(cluster.names[0], f"INSERT INTO told VALUES ('{what}')")
+
+
+def test_the_primary_role_moves_by_plan_and_in_an_emergency(pair: tuple[Cluster, Cluster]) -> None:
+    main, standby = pair
+    await_ready(main)
+    assert "could be lost: nothing" in succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--dry-run")
+    tell(main, "before")
+    assert "dr1 is the primary on timeline 2" in succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--yes")
+    assert rows(standby) == {"before"} and not main.writable("pg1")
+
+    # The site of the primary is lost, with a commit that has not left it.
+    main.signal_agent("pg1", signal.SIGSTOP)
+    main.kill_server("pg1")
+    standby.wait("nobody streams", lambda: standby.query("dr1", "SELECT count(*) FROM pg_stat_replication") == [(0,)])
+    tell(standby, "left behind")
+    standby.lose_host("dr1")
+    main.signal_agent("pg1", signal.SIGCONT)
+    await_finding(main, "pair-link")
+    main.wait_healthy()
+    assert "is only cut off, it still accepts writes" in succeeds(main, "promote-cluster", "--yes")
+    tell(main, "after")
+
+    # It returns while it cannot ask, and accepts no write.
+    main.signal_agent("pg1", signal.SIGSTOP)
+    standby.start_agent("dr1")
+    await_finding(standby, "pair-waits")
+    assert standby.server("dr1") is None
+    main.signal_agent("pg1", signal.SIGCONT)
+    await_ready(main, standby)
+    standby.wait("it has the new row", lambda: rows(standby) == {"before", "after"})
+    standby.wait("the loss is told", lambda: "1 transaction (" in verdict(standby)["lines"].get("Left behind", ""))
+    assert list(Path(standby.plan.data_dir(standby.plan.node("dr1"))).parent.glob("*.diverged-*"))
+
+
+@pytest.mark.slow
+def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster, Cluster]) -> None:
+    main, standby = pair
+    assert f"gets postgresql from {main.plan.scope}" in standby.pgctl("edit-config", "--force", "-p", "work_mem=9MB").stderr
+    succeeds(main, "edit-config", "--force", "-p", "work_mem=7MB")
+    standby.wait("the setting has arrived", lambda: standby.query("dr1", "SHOW work_mem") == [("7MB",)])
+    for asked, target in ((standby, standby), (standby, main)):
+        await_ready(main, standby)
+        succeeds(asked, "switchover", "--to-cluster", target.plan.scope, "--yes")
+        tell(target, target.plan.scope)
+    assert rows(main) == {main.plan.scope, standby.plan.scope}
+    assert "already so" in succeeds(main, "switchover", "--to-cluster", main.plan.scope)
+
+    # A cluster that answers is stopped first, and sends all its WAL.
+    await_ready(main, standby)
+    tell(main, "last")
+    assert "will be stopped first" in succeeds(standby, "promote-cluster", "--yes")
+    assert "last" in rows(standby) and not main.writable("pg1")
+    await_ready(main, standby)
+
+    succeeds(standby, "unpair", "--yes")
+    await_finding(main, "pair-link")
+
+
+@pytest.mark.slow
+def test_clusters_without_a_pair_exchange_their_roles_by_two_commands(tmp_path: Path) -> None:
+    if reason := clusters.why_not("sqlite"):
+        pytest.skip(reason)
+    with Cluster(str(tmp_path / "main"), nodes=1, head_start=True).running() as main:
+        main.query("pg1", "CREATE TABLE told (what text)")
+        settings = {**STEADY, "standby_cluster": {"host": "127.0.0.1", "port": main.plan.node("pg1").port}}
+        with Cluster(str(tmp_path / "dr"), nodes=1, settings=settings, beside=main, head_start=True).running() as standby:
+            assert "still accepts writes" in standby.pgctl("promote-cluster", "--yes").stderr
+            tell(main, "before")
+            succeeds(main, "demote-cluster", "--host", "127.0.0.1", "--port", str(standby.plan.node("dr1").port), "--yes")
+            await_finding(main, "remote-primary")
+            assert "has replayed all its WAL" in succeeds(standby, "promote-cluster", "--yes")
+            tell(standby, "after")
+            main.wait("it follows", lambda: rows(main) == {"before", "after"})

@@ -1,0 +1,76 @@
+"""What the verdict says of a pair, and of a standby cluster without one."""
+
+import pytest
+
+from pgctl.model import partner
+from pgctl.model.member import Role
+from pgctl.model.partner import Lag, Link, Report
+from pgctl.model.settings import Settings, read
+from pgctl.model.values.pair import Address, Pair, Step, Term
+from pgctl.pair import readiness, verdict
+from tests.unit.agent import site
+from tests.unit.verdict import readings
+
+PAIR = Pair("id", "prod-dr", first=True, members={"dr1": Address()})
+OWN = Report("id", "prod", "a", members={"a": Address()}, accepts_writes=True, cleared_ago=0.0, lag=Lag())
+PARTNER = Report("id", "prod-dr", "dr1", members={"dr1": Address()}, running=1, streams=True)
+LINK = Link(OWN, PARTNER)
+BROKEN = LINK._replace(silent_for=20.0, failure="connection refused")
+
+
+def reading(link, pair=PAIR):
+    return readings.read(readings.healthy(settings=Settings(pair=pair)), own={"a": {"pair": partner.write_link(link)}})
+
+
+def checks(of):
+    return [check.id for check in verdict.CHECKS if list(check.find(of))]
+
+
+def test_a_cluster_without_a_partner_gets_nothing():
+    alone = readings.read(readings.healthy())
+    assert (checks(alone), list(verdict.EXTENSION.lines(alone)), list(verdict.EXTENSION.gauges(alone))) == ([], [], [])
+
+
+def test_a_healthy_pair_is_ready():
+    assert checks(reading(LINK)) == []
+    assert dict(verdict.EXTENSION.lines(reading(LINK)))["Standby cluster"].endswith("behind; ready for a switchover")
+
+
+@pytest.mark.parametrize(
+    ("link", "pair", "expected"),
+    [
+        (BROKEN, PAIR, ["pair-link"]),
+        (BROKEN._replace(own=OWN._replace(accepts_writes=False, cleared_ago=None)), PAIR, ["pair-waits", "pair-link"]),
+        (
+            BROKEN._replace(own=OWN._replace(accepts_writes=False)),
+            PAIR._replace(term=Term(2), step=Step.HANDED_OVER),
+            ["pair-waits", "pair-link"],
+        ),
+        (Link(OWN, PARTNER._replace(streams=False)), PAIR, ["standby-cluster"]),
+        (Link(OWN._replace(lag=Lag(61.0, 1 << 30)), PARTNER), PAIR, ["standby-cluster"]),
+        (LINK, PAIR._replace(members={"A": Address()}), ["pair-names"]),
+    ],
+)
+def test_findings(link, pair, expected):
+    assert checks(reading(link, pair)) == expected
+
+
+@pytest.mark.parametrize(
+    ("link", "obstacle"),
+    [
+        (None, "does not answer"),
+        (BROKEN, "does not answer"),
+        (Link(OWN, PARTNER._replace(term=Term(2))), "under way"),
+        (Link(OWN._replace(lag=None), PARTNER), "not known yet"),
+        (Link(OWN._replace(lag=Lag(5.1)), PARTNER), "behind"),
+    ],
+)
+def test_what_keeps_a_pair_from_switching(link, obstacle):
+    assert obstacle in readiness.switch_obstacle(PAIR, link)
+
+
+def test_a_standby_cluster_without_a_partner_reports_that_it_receives_no_wal():
+    cluster = readings.healthy(settings=read({"standby_cluster": {"host": "old"}})[0])
+    for state, expected in (("streaming", []), (None, ["remote-primary"])):
+        following = site.changed(cluster, "a", role=Role.STANDBY_LEADER, replication_state=state)
+        assert checks(readings.read(following)) == expected
