@@ -72,6 +72,8 @@ class World:
             self.commits |= set(holders_of(step))
             self.now = self.now._replace(required=step, proven=frozenset())
         assert not promises_too_much(self.now.published, self.commits), (step, self)
+        voters, names = self.now.published.voters, self.now.required.names
+        assert voters <= names or names <= voters, (step, self)
 
     def catch_up(self, who: frozenset[str]) -> None:
         """These of the names in force have flushed all that was acknowledged before."""

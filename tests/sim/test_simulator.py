@@ -101,6 +101,13 @@ def test_a_stalled_standby_is_replaced_in_time_with_a_long_lease() -> None:
 
 
 @pytest.mark.sim
+def test_voters_and_names_stay_nested_while_a_nofailover_standby_leaves_the_quorum() -> None:
+    five = ("a", "b", "c", "d", "e")
+    outcome = run(1229043, Plan(30.0, "a", (), Mode.QUORUM, 1, members=five, voters=five))
+    assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.sim
 def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> None:
     acts = (Act(5.0, "pause", "a", 20.0), Act(10.0, "kill agent", LEADER, 0.3), Act(10.5, "promote cluster", "a", 5.0))
     outcome = run(1, Plan(5.0, "", acts, Mode.STANDBY))

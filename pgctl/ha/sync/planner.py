@@ -22,6 +22,9 @@ at the price of a moment without a candidate. So it is taken only where no other
 standby anyway, they wait a moment longer, until its replacement is proven; one write then exchanges the two. Worked
 sequences are in tests/unit/ha/test_sync_planner.py.
 
+Every step also leaves one of V and S inside the other (`nested`). The proof does not need that, but Patroni expects it of a
+primary that it takes over.
+
 The proof says nothing of where the standbys are. `candidates` chooses S and k so that a commit also survives the loss of the
 primary's site.
 """
@@ -89,7 +92,7 @@ def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
         return PublishedVoters()
     if current.required == goal.required:
         return _publish_proven(current, goal)
-    if overlap(current.published, goal.required):
+    if overlap(current.published, goal.required) and nested(current.published.voters, goal.required.names):
         return goal.required
     return _intermediate(current, goal)
 
@@ -102,6 +105,11 @@ def overlap(published: PublishedVoters, confirming: RequiredStandbys) -> bool:
     return not published.voters or len(published.voters | confirming.names) <= published.quorum + confirming.needed
 
 
+def nested(voters: Names, names: Names) -> bool:
+    """Returns whether the published voters contain the names in effect, or the other way round."""
+    return voters <= names or names <= voters
+
+
 def may_publish(wanted: PublishedVoters, current: CurrentSync) -> bool:
     """Returns whether it is safe to publish `wanted`, given what is in effect and what is proven."""
     if not wanted.voters:
@@ -109,7 +117,8 @@ def may_publish(wanted: PublishedVoters, current: CurrentSync) -> bool:
     before = current.published
     winner_could_win_before = wanted.quorum >= before.quorum + len(wanted.voters - before.voters)
     enough_are_proven = len(wanted.voters - current.proven) <= wanted.quorum
-    return overlap(wanted, current.required) and (winner_could_win_before or enough_are_proven)
+    fits_the_names = overlap(wanted, current.required) and nested(wanted.voters, current.required.names)
+    return fits_the_names and (winner_could_win_before or enough_are_proven)
 
 
 def _publish_proven(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
@@ -134,14 +143,22 @@ def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | Require
     """
     published = current.published
     wanted = goal.published
-    for others in (NONE, current.required.names & current.streaming, published.voters & current.streaming):
+    for others in (NONE, current.required.names & current.streaming, published.voters & current.streaming, published.voters):
         names = wanted.voters | others
         needed = max(len(published.voters | names) - published.quorum, len(wanted.voters | names) - wanted.quorum, 1)
-        if needed <= len(names & current.streaming):
+        if needed <= len(names & current.streaming) and nested(published.voters, names):
             enforcing_both = RequiredStandbys(names, needed)
             return None if enforcing_both == current.required else enforcing_both
     if fewer_voters := _drop_unwanted_voters(current, goal):
         return fewer_voters
+    survivors = published.voters & current.streaming
+    confirming = required_for(published).needed
+    if confirming <= len(survivors) < len(published.voters):
+        # The quorum can do without its lost voters. They leave first, and the others are exchanged afterwards.
+        without_lost = goal_for(survivors, confirming, quorum=True)
+        if may_publish(without_lost.published, current):
+            return without_lost.published
+        return None if without_lost.required == current.required else without_lost.required
     with_replacements = _with_replacements(current, goal)
     if with_replacements is None:
         return PublishedVoters()
