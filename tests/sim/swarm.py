@@ -119,7 +119,9 @@ def _on_hosts(rng: random.Random, plan: Plan) -> Plan:
         return replace(plan, acts=tuple(acts), members=members, voters=members)
     acts.append(Act(rng.uniform(5, generators.SPAN), modes.LOSE_WITNESS, OTHER, rng.choice(generators.LASTING)))
     acts.sort(key=lambda act: act.at)
-    return replace(plan, acts=tuple(acts), members=members, voters=(*members, WITNESS))
+    # In strict mode a primary whose only standby may not be synchronous commits nothing, and the history would show nothing.
+    tags = tuple(tag for tag in plan.tags if tag[1] != "nosync" or Mode.STRICT not in plan.beside)
+    return replace(plan, acts=tuple(acts), members=members, voters=(*members, WITNESS), tags=tags)
 
 
 def draw_with_probes(seed: int, more: tuple[str, ...] = ()) -> Plan:
