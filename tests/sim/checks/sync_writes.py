@@ -58,6 +58,9 @@ def leaves_in_order(record: Record) -> Seen:
 def voters_in_order(record: Record) -> Seen:
     """Quorum mode: a voter is let go only once the primary does not wait for it any more; but where all have to confirm,
     or none is left, as in priority mode.
+
+    With sites, a switchover within one ends with fewer voters and fewer confirmations at once. Then `/sync` must go first,
+    and keep its number of votes: with one voter less to give them, an election only becomes harder.
     """
     voters, spare = frozenset[str](), 0
     for event, now, state in states(record):
@@ -66,6 +69,8 @@ def voters_in_order(record: Record) -> Seen:
         gone, voters = voters - frozenset(event.sync.standbys), frozenset(event.sync.standbys)
         before, spare, leader = spare, event.sync.quorum, event.sync.leader or ""
         if not gone or not before or not voters or leader not in now.guarded or now.holder != leader:
+            continue
+        if record.sites and spare >= before:
             continue
         early = sorted(gone & frozenset(state.of(leader).names))
         yield f"at {event.at:.3f} /sync lets {', '.join(early)} go, for whom {leader} waits" if early else HELD

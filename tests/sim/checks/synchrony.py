@@ -74,7 +74,11 @@ def claimed_before_promotion(record: Record) -> Seen:
 
 
 def overlapping(record: Record) -> Seen:
-    """Quorum mode: after every single write, voters and names overlap, and one contains the other."""
+    """Quorum mode: after every single write, voters and names overlap, and one contains the other.
+
+    Safety rests on the overlap alone. With sites a step may exchange a neighbour for a standby elsewhere, so that neither
+    contains the other.
+    """
     for event, now, state in states(record):
         leader, voters = state.sync.leader, frozenset(state.sync.standbys)
         if leader is None or not voters:
@@ -84,7 +88,8 @@ def overlapping(record: Record) -> Seen:
             who, listed = voters | {leader}, frozenset(names.names) | {primary or ""}
             count = names.count if names.names else 0
             whole = len(who | listed) <= state.sync.quorum + count + 1
-            if not whole or not (who <= listed or listed <= who):
+            nested = who <= listed or listed <= who
+            if not whole or not (nested or record.sites):
                 yield f"at {event.at:.3f} {primary} waits for {names}, /sync is {state.sync}"
             else:
                 yield HELD
