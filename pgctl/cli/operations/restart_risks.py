@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.model import health, states
+from pgctl.model import health, states, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.primitives.errors import StoreUnreachable
@@ -74,5 +74,5 @@ def blocks_commits(cluster: Cluster, restarted: Sequence[Member], down: Mapping[
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return None
     standbys = [each for each in cluster.members if each.name not in down and each.name != cluster.leader_name]
-    able = [each.name for each in standbys if not each.tags.nosync and not each.tags.nofailover]
+    able = [each.name for each in standbys if sync_eligibility.may_be_synchronous(each)]
     return able[0] if len(able) == 1 and able[0] in {member.name for member in restarted} else None
