@@ -79,4 +79,4 @@ def test_a_promise_to_the_leader_ends_with_it():
 
 def test_the_loss_of_a_failover_to_a_member_that_did_not_answer_is_unknown():
     silent = {"b": PeerStatus("b", False)}
-    assert forecast.of_switchover(ASYNCHRONOUS, FailoverRequest(None, "b"), silent).loss.startswith("an unknown amount")
+    assert forecast.of_switchover(ASYNCHRONOUS, FailoverRequest(None, "b"), silent).loss.startswith("An unknown amount")
