@@ -42,8 +42,10 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
     if link.own.accepts_writes or not readiness.is_broken(link):
         return
     evidence = link.failure or "no answer in time"
-    look = f"restore the link, and it continues by itself. Or run `pgctl status` at {pair.partner}: only if that accepts no"
-    remedy = f"{look} writes, and will not, run `{_PROMOTE}` here"
+    remedy = (
+        f"restore the link, and the cluster continues by itself. If you cannot, run `pgctl status` at {pair.partner}. "
+        f"Run `{_PROMOTE}` here only if {pair.partner} accepts no writes and will not be promoted"
+    )
     if pair.step is Step.HANDED_OVER:
         yield Fact(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
@@ -58,7 +60,7 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
     if not readiness.is_broken(link):
         return
     check = f"check the hosts of {pair.partner} and the network between the sites"
-    lost = "If it is permanently lost: `pgctl unpair`" if pair.is_primary else f"If that site is lost: `{_PROMOTE}`"
+    lost = "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
     yield Fact(
         f"no member of {pair.partner} has answered for {show_span(link.silent_for)}",
         link.failure or "no answer in time",
@@ -75,7 +77,7 @@ def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]
     lag = readiness.lag_of(link)
     where = f"`pgctl status` at {name} says why"
     if pair.is_primary and link.own.accepts_writes and not link.partner.streams:
-        yield Fact(f"the standby cluster {name} receives no WAL", link.partner.obstacle, where)
+        yield Fact(f"the standby cluster {name} receives no WAL", link.partner.obstacle or "its leader reports this", where)
     elif lag is not None and lag.seconds > _FAR_BEHIND:
         evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
         remedy = "check the bandwidth between the sites, and the disk of its leader"

@@ -78,7 +78,7 @@ def tell(cluster: Cluster, what: str) -> None:
 def test_the_primary_role_moves_by_plan_and_in_an_emergency(pair: tuple[Cluster, Cluster]) -> None:
     main, standby = pair
     await_ready(main)
-    assert "could be lost: nothing" in succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--dry-run")
+    assert "No data will be lost" in succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--dry-run")
     tell(main, "before")
     assert "dr1 is the primary on timeline 2" in succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--yes")
     assert rows(standby) == {"before"} and not main.writable("pg1")

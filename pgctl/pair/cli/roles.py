@@ -69,8 +69,8 @@ def _switch_steps(cluster: Cluster, link: Link, old: Report, new: Report) -> lis
     steps = [
         f"{old.member} will be stopped. {new.member} will be promoted once it has replayed all WAL, and {old.cluster} "
         f"will follow {new.cluster}.",
-        f"writes would wait: a few seconds at most ({new.cluster} is {show_seconds(lag.seconds if lag else 0)} behind)",
-        "could be lost: nothing",
+        f"Writes will pause for a few seconds at most. {new.cluster} is {show_seconds(lag.seconds if lag else 0)} behind.",
+        "No data will be lost.",
     ]
     if cluster.settings.slots:
         steps.append(f"The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}.")

@@ -157,12 +157,12 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
     """Returns a sentence for each phase that has been reached."""
     leader = now.leader_member
     if leader is None:
-        return ("no member holds the lease",)
+        return ("No member holds the leader lock.",)
     if not change.is_complete(leader):
-        return (f"{leader.name} {states.predicate(leader.state)}",) if leader.state != State.RUNNING else ()
+        return (f"{leader.name} {states.predicate(leader.state)}.",) if leader.state != State.RUNNING else ()
     return (
-        f"{leader.name} is {change.leader_title} on timeline {leader.timeline or 'unknown'}",
-        *(f"{name} follows {leader.name}" for name in monitor.standbys(before, now)[0]),
+        f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
+        *(f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]),
     )
 
 
