@@ -74,11 +74,7 @@ def claimed_before_promotion(record: Record) -> Seen:
 
 
 def overlapping(record: Record) -> Seen:
-    """Quorum mode: after every single write, voters and names overlap, and one contains the other.
-
-    Safety rests on the overlap alone. With sites a step may exchange a neighbour for a standby elsewhere, so that neither
-    contains the other.
-    """
+    """Quorum mode: after every single write, voters and names overlap, and one contains the other."""
     for event, now, state in states(record):
         leader, voters = state.sync.leader, frozenset(state.sync.standbys)
         if leader is None or not voters:
@@ -88,8 +84,7 @@ def overlapping(record: Record) -> Seen:
             who, listed = voters | {leader}, frozenset(names.names) | {primary or ""}
             count = names.count if names.names else 0
             whole = len(who | listed) <= state.sync.quorum + count + 1
-            nested = who <= listed or listed <= who
-            if not whole or not (nested or record.sites):
+            if not whole or not (who <= listed or listed <= who):
                 yield f"at {event.at:.3f} {primary} waits for {names}, /sync is {state.sync}"
             else:
                 yield HELD
