@@ -156,7 +156,7 @@ class History:
             self.wait(1)
             servers = self.world.servers.values()
             pairs = [site.cluster.settings.pair for site in self.sites]
-            agree = pairs[0].term == pairs[1].term and all(pair.step is Step.SETTLED for pair in pairs)
+            agree = all(pairs) and pairs[0].term == pairs[1].term and all(pair.step is Step.SETTLED for pair in pairs)
             serves = sum(each.writable for each in servers) == 1 and all(each.writable or each.streams for each in servers)
             steady = steady + 1 if agree and serves else 0
             if steady >= 7:
