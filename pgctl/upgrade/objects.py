@@ -17,6 +17,10 @@ KEEPS_REPLICATION = 17
 """The first version from which pg_upgrade carries over subscriptions, and logical slots with consumers."""
 _SAFE_PATH = 17
 """The first version that runs REFRESH, REINDEX and ANALYZE with an empty search_path."""
+KEPT_KEY = "has a primary key"
+"""The detail that a query gives for a table whose replica identity can be its primary key."""
+_IDLE = "not in use"
+"""The detail that a query gives for a slot without a consumer."""
 _SHOWN = 10
 """The most names that a finding lists."""
 _OF = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
@@ -37,7 +41,7 @@ def _unstable(running: int, to: int, detail: str) -> bool:
 
 
 def _idle(running: int, _to: int, detail: str) -> bool:
-    return running >= KEEPS_REPLICATION and "not in use" in detail
+    return running >= KEEPS_REPLICATION and _IDLE in detail
 
 
 class Fix(NamedTuple):
@@ -164,7 +168,7 @@ _SET_PATH = (
     "ALTER FUNCTION {name} RESET search_path",
 )  # fmt: skip
 
-_SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE 'not in use' END,
+_SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE '{_IDLE}' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
 FROM pg_replication_slots s
 WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() AND NOT starts_with(slot_name, '{SLOTS}')

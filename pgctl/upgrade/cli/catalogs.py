@@ -3,7 +3,7 @@
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
-from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEY, KINDS, NAME, OWN, OWN_TABLES
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEPT_KEY, KEY, KINDS, NAME, OWN, OWN_TABLES
 
 _OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""
@@ -29,7 +29,7 @@ SELECT {NAME}, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, N
   AND NOT {HAS_KEY} AND NOT (c.relreplident = 'f' AND {KEY.format("indisprimary")})
 GROUP BY 1 ORDER BY 1""",
     "generated": f"""SELECT DISTINCT {NAME},
-  CASE WHEN {KEY.format("indisprimary")} THEN 'has a primary key' END
+  CASE WHEN {KEY.format("indisprimary")} THEN '{KEPT_KEY}' END
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {HAS_KEY} ORDER BY 1""",
     # Generated values are not sent, so a key that includes one identifies no row on the subscriber.
     "generated-keys": f"""SELECT {NAME}, string_agg(quote_ident(attname), ', ' ORDER BY attnum)

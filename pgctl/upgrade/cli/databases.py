@@ -6,12 +6,11 @@ from collections.abc import Iterator, Sized
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
-from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Fix, Kind, listed
+from pgctl.upgrade.objects import KEEPS_REPLICATION, KEPT_KEY, KINDS, Fix, Kind, listed
 from pgctl.verdict.reading import Fact
 
 _CHECKS_GENERATED = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""
-_KEPT_KEY = "has a primary key"
 _NEW_KEY = "ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY"
 _BRIEF_LOCKS = "SET lock_timeout = '1s';"
 """Clients queue behind an ALTER TABLE that waits for its lock."""
@@ -40,7 +39,7 @@ def _keys(reading: Reading, database: Database) -> Iterator[Fix]:
     keyless, _, generated = _tables(reading, database)
     origins = dict(database.rows("inheriting"))
     for name, detail in (keyless | generated).items():
-        if detail == _KEPT_KEY:
+        if detail == KEPT_KEY:
             yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT")
         elif name in origins:
             key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
