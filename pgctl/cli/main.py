@@ -2,6 +2,8 @@
 
 import atexit
 import gc
+import signal
+import sys
 from importlib import import_module
 
 
@@ -9,12 +11,22 @@ def main() -> str:
     """Runs one command and exits. Returns the exit message only if Ctrl-C came before the command began."""
     gc.set_threshold(100_000)  # collecting garbage during the imports would take a tenth of the time of `list`
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
+    sys.unraisablehook = _repeat_lost_interrupt
     try:
         import_module("pgctl.config.privileges").guard()
         import_module("pgctl.cli.program").cli()
     except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"
     return ""
+
+
+def _repeat_lost_interrupt(unraisable: "sys.UnraisableHookArgs") -> None:
+    """Raises KeyboardInterrupt again a moment later, because Python ignores one that arrives while it runs a finalizer."""
+    if issubclass(unraisable.exc_type, KeyboardInterrupt):
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        signal.setitimer(signal.ITIMER_REAL, 0.01)
+    else:
+        sys.__unraisablehook__(unraisable)
 
 
 if __name__ == "__main__":

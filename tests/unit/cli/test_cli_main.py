@@ -145,3 +145,25 @@ def test_every_command_is_in_the_reference() -> None:
 def test_the_nearest_option_is_suggested(cluster: FakeCluster) -> None:
     result = cluster.run("restart", "--pendng")
     assert result.exit_code == 2 and "--pending" in result.stderr
+
+
+INTERRUPTED_IN_A_FINALIZER = """
+import os, signal, sys, time
+from pgctl.cli import main, program
+
+class Finalized:
+    def __del__(self):
+        os.kill(os.getpid(), signal.SIGINT)
+
+def command():
+    Finalized()
+    time.sleep(30)
+
+program.cli = command
+sys.exit(main.main())
+"""
+
+
+def test_ctrl_c_is_not_lost_in_a_finalizer() -> None:
+    done = subprocess.run([sys.executable, "-c", INTERRUPTED_IN_A_FINALIZER], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (1, "error: interrupted, and nothing was changed\n")
