@@ -14,7 +14,7 @@ _STOP_REASONS = {
     "follow.10 restored.10 upgrade.10": "it accepted writes while another member was the leader",
     "alien.05": "it accepted writes with the data of another cluster",
     "lead.05": "the cluster at the other site was promoted",
-    "lead.72": "a switchover to the cluster at the other site was requested",
+    "job.52": "a switchover to the cluster at the other site was requested",
     "lead.07 race.13": "its agent could not acquire the leader lock",
     "lead.20 cut.20": "its agent could not renew the leader lock in time",
     "lead.15": "the required watchdog could not be used ({why})",

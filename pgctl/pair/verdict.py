@@ -210,7 +210,7 @@ CHECKS = (
     Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.", _paired(_common_names),
           Impact.RISK, after="standby"),
     Check("pair-proxies", _WARNING, "Applications that connect through the proxies cannot follow a switch.",
-          _paired(_other_proxies), after="open-api"),
+          _paired(_other_proxies), after="standby"),
 )  # fmt: skip
 
 EXTENSION = Extension(CHECKS, _lines, (_STANDBY_CLUSTER, _FOLLOWS, _AT_RISK), _gauges)

@@ -62,7 +62,8 @@ def store_pair(view: ReadView) -> Plan:
 @fact("this member is asked to hand over to the standby cluster", "no switch to a standby cluster is asked of this member")
 def asked_to_switch(view: ReadView) -> bool:
     pair = view.settings.pair
-    return pair is not None and pair.step is Step.STOPPING and protocol.why_withdraw(view, pair) is None
+    is_idle_primary = view.leads and view.server.phase is Phase.PRIMARY and view.job is None
+    return is_idle_primary and pair is not None and pair.step is Step.STOPPING and protocol.why_withdraw(view, pair) is None
 
 
 def stop_for_partner(view: ReadView) -> Plan:
@@ -98,19 +99,21 @@ def left_behind(view: ReadView) -> bool:
 
 
 EXTENSION = Extension(
-    guards=(rule("job.50", "the record of the pair has to change: store it", [pair_outdated], store_pair),),
+    guards=(
+        rule("job.50", "the record of the pair has to change: store it", [pair_outdated], store_pair),
+        rule(
+            "job.52",
+            "a switch to the standby cluster is requested: shut the primary down to hand over",
+            [asked_to_switch],
+            stop_for_partner,
+        ),
+    ),
     rules=(
         rule(
             "lame.45",
             "the data has commits that the promoted partner lacks: set it aside, and clone the partner's primary",
             [server.diverged, left_behind],
             standby_cluster.clone_remote,
-        ),
-        rule(
-            "lead.72",
-            "a switch to the standby cluster is requested: shut the primary down to hand over",
-            [asked_to_switch],
-            stop_for_partner,
         ),
         rule(
             "standby_lead.82",
