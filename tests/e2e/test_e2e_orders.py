@@ -163,4 +163,5 @@ def test_the_leader_lock_returns_to_the_preferred_leader_once_no_backup_runs(bui
         )
         assert cluster.leader() == leader
     assert cluster.wait_leader(other_than=leader) == wanted
+    cluster.wait("the history has it", lambda: "switchover" in [event["what"] for event in events(cluster)])
     assert [event["by"] for event in events(cluster) if event["what"] == "switchover"][-1] == "the tag preferred_leader"

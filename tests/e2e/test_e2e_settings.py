@@ -51,7 +51,7 @@ def test_servers_run_without_the_parameters_that_they_cannot_take(build: Build) 
     for wrong in (
         "maintenance_work_mem=1gb",
         "work_men=8MB",
-        "statement_timeout=5m",
+        "statement_timeout=5MB",
         "random_page_cost=1,1",
         "include=/etc/hostname",
     ):

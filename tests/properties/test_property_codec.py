@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -167,10 +168,12 @@ ZONES = st.integers(-1439, 1439).map(lambda minutes: timezone(timedelta(minutes=
 MOMENTS = st.datetimes(datetime(2000, 1, 1), datetime(2100, 1, 1), timezones=ZONES)  # noqa: DTZ001 - bounds
 
 
-WISHES = st.builds(FailoverRequest, NAMES, st.none() | NAMES, st.none() | MOMENTS, st.just(""))
+REQUESTS = partial(st.builds, FailoverRequest, schedule_error=st.just(""), schedule_lacks_zone=st.just(False))
+WISHES = REQUESTS(leader=NAMES, candidate=st.none() | NAMES, scheduled_at=st.none() | MOMENTS, site=st.none())
+TO_SITES = REQUESTS(leader=NAMES, candidate=st.none(), scheduled_at=st.none() | MOMENTS, site=NAMES)
 
 
-@given(WISHES | st.builds(FailoverRequest, st.none(), NAMES, st.none(), st.just("")))
+@given(WISHES | TO_SITES | REQUESTS(leader=st.none(), candidate=NAMES, scheduled_at=st.none(), site=st.none()))
 def test_a_failover_request_reads_back(request: FailoverRequest) -> None:
     assert cluster_documents.read_failover_request(cluster_documents.write_failover_request(request)) == request
 
@@ -246,6 +249,7 @@ MEMBERS = st.builds(
     pause=st.booleans(),
     checkpoint_pending=st.booleans(),
     proxy_url=st.none() | TEXTS,
+    site=st.none() | NAMES,
     kept=st.dictionaries(st.sampled_from(["ttl", "synchronous_mode"]), st.integers() | st.text()),
     overrides=SENTENCES,
     problems=SENTENCES,

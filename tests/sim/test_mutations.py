@@ -138,7 +138,7 @@ def late_candidate(seed: int) -> Plan:
     """It has deposed the leader, and stands still while that acquires the lock again, commits without it, and is lost."""
     return with_fast_failover(
         Act(10.0, modes.STALL_AT_LOCK, "c", 22.0),
-        Act(10.0, modes.STALL_AT_SYNC, "b", 1.0),
+        Act(10.0, modes.STALL_AT_SYNC, "b", 2.0),
         *(Act(17.0, "lose host", name, 25.0) for name in "ab"),
     )
 

@@ -65,7 +65,11 @@ RARE = {
     "the fittest member leads": Plan(5.0, "", (Act(10.0, "power cut", LEADER, 8.0),), after=45.0),
     "no foreign timeline": ASTRAY,
     "a hanging promotion ends": Plan(
-        5.0, "", (Act(10.0, "promotion hangs", "a", 90.0), Act(12.0, "lose host", LEADER, 20.0)), primary_start_timeout=4.0
+        5.0,
+        "",
+        (Act(10.0, "promotion hangs", "a", 90.0), Act(12.0, "lose host", LEADER, 20.0)),
+        primary_start_timeout=4.0,
+        tags=(("a", "failover_priority", 2),),
     ),
     "foreign timeline never leads": ASTRAY,
     "stranded cluster asks for help": STRANDED,
