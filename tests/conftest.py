@@ -41,6 +41,7 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(each, signal.default_int_handler)
     _examples(os.environ.get("PGCTL_EXAMPLES", ""))
     _use_postgresql()
+    os.environ.setdefault("GOGC", "400")  # etcd, Consul and Kubernetes' API server live too briefly to need less memory
     if config.option.basetemp is None:
         config.option.basetemp = _temporary_directory()
         config.add_cleanup(partial(shutil.rmtree, config.option.basetemp, ignore_errors=True))

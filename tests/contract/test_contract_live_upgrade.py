@@ -126,6 +126,7 @@ def move_sequences(one: Open, other: Open) -> None:
             assert carried.sequence_values(here, soon()) == carried.sequence_values(there, soon())
 
 
+@pytest.mark.slow
 def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_path: Path, bin_dir: Path, to: int) -> None:
     """Clients write all the time, in two databases, and two large transactions are open at the wrong moments."""
     with member(tmp_path, "old", bin_dir) as old, member(tmp_path, "first", bin_dir) as first:

@@ -185,7 +185,13 @@ def test_a_standby_of_the_new_leader_has_its_log(pair):
 
 @pytest.mark.parametrize(
     "how",
-    ["crashed", "replay was paused", "started again", "started again, and records end alike", "started again, WAL switch"],
+    [
+        "crashed",
+        pytest.param("replay was paused", marks=pytest.mark.slow),
+        pytest.param("started again", marks=pytest.mark.slow),
+        pytest.param("started again, and records end alike", marks=pytest.mark.slow),
+        "started again, WAL switch",
+    ],
 )
 def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, pg_bindir, how):
     """It would replay its own WAL beyond the switch point, and receive nothing ever after."""

@@ -47,6 +47,7 @@ def beside(one: Member) -> list[str]:
     return sorted(path.name for path in data.parent.iterdir() if path.name.startswith("data."))
 
 
+@pytest.mark.slow
 def test_the_data_become_those_of_a_later_version_and_a_standby_is_cloned_from_them(
     old: Member, to: int, tmp_path: Path, bin_dir: Path
 ) -> None:

@@ -139,6 +139,7 @@ def test_a_killed_terminal_stops_everything(demo: Demo) -> None:
     _wait_until(lambda: demo.alive() == [])
 
 
+@pytest.mark.slow
 def test_all_end_with_a_killed_supervisor_and_the_next_one_goes_on(demo: Demo) -> None:
     assert demo.run("demo", "--nodes", "2", "--detach").returncode == 0
     os.kill(files.supervisor(demo.directory), signal.SIGKILL)

@@ -43,6 +43,7 @@ def test_a_stop_by_hand_that_waits_for_a_session_is_forced(cluster: Cluster) -> 
     assert cluster.leader() == leader
 
 
+@pytest.mark.slow
 def test_a_crashed_standby_is_back(cluster: Cluster) -> None:
     leader, victim = cluster.wait_leader(), cluster.replicas()[0]
     cluster.kill_server(victim)
@@ -72,6 +73,7 @@ def test_a_killed_agent_loses_the_leader_lock_and_its_server_is_fenced(cluster: 
 
 
 @pytest.mark.expiry
+@pytest.mark.slow
 def test_a_frozen_agent_loses_the_leader_lock_and_its_server_is_fenced(cluster: Cluster) -> None:
     """SIGSTOP for good: the fence ends server and agent; the supervisor's part, a new agent, is played by `heal`."""
     _agent_dies(cluster, signal.SIGSTOP)
@@ -101,7 +103,9 @@ def _lease_left(cluster, name):
     return (record.deadline - now_ns()) / SECOND if record else 0.0
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped-in-pause"])
+@pytest.mark.parametrize(
+    "number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.slow)], ids=["killed", "stopped-in-pause"]
+)
 def test_an_agent_that_comes_back_adopts_its_server(build, number):
     """kill -9 and an immediate start, or an orderly restart in pause: not one connection is lost."""
     cluster = build(nodes=2, settings={"ttl": 15, "retry_timeout": 5}).start()  # longer than an agent takes to start

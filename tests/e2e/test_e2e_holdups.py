@@ -105,6 +105,7 @@ def test_a_switchover_makes_its_candidate_synchronous_first(build: Build) -> Non
     assert writer.lost() == () and not overlaps(detector.spans)
 
 
+@pytest.mark.slow
 def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build: Build) -> None:
     cluster = build({**NEVER_FORCED, "postgresql": {"parameters": {**PATIENT, "wal_level": "logical"}}}, nodes=2).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()

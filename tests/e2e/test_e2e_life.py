@@ -72,6 +72,7 @@ def test_a_refused_switchover_changes_nothing(cluster: Cluster) -> None:
     assert cluster.writable(leader)
 
 
+@pytest.mark.slow
 def test_restart_of_the_primary_keeps_it_leader(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
     began = cluster.query(leader, "SELECT pg_postmaster_start_time()")
@@ -85,6 +86,7 @@ def test_restart_of_the_primary_keeps_it_leader(cluster: Cluster) -> None:
     assert writer.lost() == ()
 
 
+@pytest.mark.slow
 def test_switchover_right_after_a_restart_waits_for_the_standbys(cluster: Cluster) -> None:
     """Standbys have lost their connection and are just coming back: that is worth a moment, and no refusal."""
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
@@ -95,6 +97,7 @@ def test_switchover_right_after_a_restart_waits_for_the_standbys(cluster: Cluste
     cluster.wait_healthy()
 
 
+@pytest.mark.slow
 def test_switchover_right_after_a_burst_of_writes(cluster: Cluster) -> None:
     """What the candidate said of itself before the burst is more than maximum_lag_on_failover behind: it is old, no more."""
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
@@ -149,6 +152,7 @@ def test_pause_leaves_a_dead_server_alone_and_resume_takes_over(cluster: Cluster
     cluster.wait_healthy()
 
 
+@pytest.mark.slow
 def test_reinit_gives_a_member_a_new_copy(cluster: Cluster) -> None:
     victim = cluster.replicas()[-1]
     stale = f"{cluster.plan.data_dir(cluster.plan.node(victim))}/stale-file"

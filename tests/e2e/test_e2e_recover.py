@@ -210,6 +210,7 @@ def open_socket(directory, document):
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgBackRest is not installed")
+@pytest.mark.slow
 def test_pgbackrest_brings_them_as_its_replica_method_is_configured(build, tmp_path):
     backrest = archive.PgBackRest(tmp_path / "archive")
     cluster = build(nodes=2, settings=backrest.settings)

@@ -141,6 +141,7 @@ def test_every_member_keeps_the_log_for_every_other(running: Cluster) -> None:
         )
 
 
+@pytest.mark.slow
 def test_a_logical_consumer_misses_nothing_in_a_switchover(consumer: Consumer) -> None:
     cluster = consumer.cluster
     settle(consumer)

@@ -69,6 +69,7 @@ def health(cluster: Cluster, name: str, path: str) -> int:
     return int(urllib3.request("GET", url, timeout=5.0, retries=False).status)
 
 
+@pytest.mark.slow
 def test_a_standby_cluster_lives_takes_over_and_steps_back(pair: tuple[Cluster, Cluster]) -> None:
     main, standby = pair
     first = standby.leader()

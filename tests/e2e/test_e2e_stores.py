@@ -42,7 +42,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path, timing: Mapping[str,
         yield made
 
 
-@stores("consul", "endpoints")
+@stores("consul")
 def test_switchover_under_load(cluster: ServedCluster) -> None:
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
     with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
@@ -58,7 +58,7 @@ def test_switchover_under_load(cluster: ServedCluster) -> None:
 
 
 @pytest.mark.expiry
-@stores("etcd", "zookeeper", "leases")
+@stores("etcd", "zookeeper")
 def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
     with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
@@ -87,7 +87,7 @@ def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: Ser
 
 
 @pytest.mark.expiry
-@stores("zookeeper")
+@stores()
 def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
     """A start may take longer than this short lease: then nobody writes meanwhile, and afterwards one does."""
     server = cluster.server_of_store

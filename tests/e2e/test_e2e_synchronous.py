@@ -76,6 +76,7 @@ def survives(cluster: Cluster, count: int) -> None:
 
 
 @pytest.mark.expiry
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost_in_priority_mode(build: Build) -> None:
     survives(build(settings={"synchronous_mode": "on"}).start(), 1)
 

@@ -33,6 +33,7 @@ def check(cluster: Cluster, to: int) -> tuple[int, dict[str, dict[str, str]]]:
     return done.returncode, {row["check"]: row for row in json.loads(done.stdout or "[]")}
 
 
+@pytest.mark.slow
 def test_a_check_names_what_is_in_the_way_and_nothing_once_it_is_gone(reachable: Cluster) -> None:
     """Where there is a later version, pg_upgrade has its say, too."""
     ((running,),) = reachable.query("pg1", "SELECT current_setting('server_version_num')::int / 10000")

@@ -107,7 +107,8 @@ def test_only_the_leader_is_watched_and_pause_lets_go(watched: WatchedCluster) -
     assert kernel.resets == []
 
 
-@pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.slow), signal.SIGSTOP])
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+@pytest.mark.slow
 def test_the_fence_is_faster_than_the_kernel(watched: WatchedCluster, number: signal.Signals) -> None:
     """The agent is dead or frozen: the server is stopped, the device closed in its place, and the machine not reset."""
     leader = watched.wait_leader()

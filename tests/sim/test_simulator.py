@@ -76,8 +76,8 @@ RARE = {
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
 """Invariants that few histories put to the test, with one that does."""
-SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "20"))
-MORE_SEEDS = 280
+SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "10"))
+MORE_SEEDS = 290
 """With the slow tests."""
 GROUP = 10
 REPLAYED = (Mode.QUORUM,)
