@@ -60,7 +60,9 @@ def test_only_later_seeds_of_the_swarm_have_sites():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [seed for seed in (*range(1000, 1040), 1389) if swarm.plan(seed, Mode.SWARM).sites])
+@pytest.mark.parametrize(
+    "seed", [seed for seed in (*range(1000, 1040), 1389, 1229145) if swarm.plan(seed, Mode.SWARM).sites]
+)
 def test_no_seed_with_sites_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.SWARM)
     assert not outcome.violations, shorter(outcome)

@@ -94,7 +94,7 @@ def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
         return _publish_proven(current, goal)
     if overlap(current.published, goal.required) and nested(current.published.voters, goal.required.names):
         return goal.required
-    return _intermediate(current, goal)
+    return _with_new_voters(current, goal) or _intermediate(current, goal)
 
 
 def overlap(published: PublishedVoters, confirming: RequiredStandbys) -> bool:
@@ -134,6 +134,19 @@ def _drop_unwanted_voters(current: CurrentSync, goal: Goal) -> PublishedVoters |
     kept = current.published.voters & goal.published.voters
     fewer = PublishedVoters(kept, min(current.published.quorum, len(kept)))
     return fewer if kept and fewer != current.published and may_publish(fewer, current) else None
+
+
+def _with_new_voters(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
+    """Begins an exchange of standbys in a quorum: the new ones join the voters, and each adds a vote that is needed.
+
+    The goal's names can then be put into effect, and the unwanted voters leave last.
+    """
+    voters, quorum = current.published
+    wanted = goal.published.voters
+    if quorum == 0 or nested(voters, wanted):
+        return None
+    widened = PublishedVoters(voters | wanted, quorum + len(wanted - voters))
+    return widened if overlap(widened, goal.required) and may_publish(widened, current) else None
 
 
 def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:

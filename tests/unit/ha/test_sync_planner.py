@@ -27,9 +27,10 @@ QUORUM = {
     "x is gone": "xy 0  xyz 3  yz 3 -> quorum 0 yz; sync 2 yz",
     "y is gone": "xy 1  xyz 3  xz 3 -> quorum 0 xz; sync 2 xz",
     "z joins and three must confirm": "xy 1  xy 1  xyz 3 -> sync 3 xyz; quorum 0 xyz",
-    "one goes, another comes: more confirm for a while": "xy 1  xy 1  xz 1 -> sync 2 xyz; quorum 1 xz; sync 1 xz",
+    "one goes, another comes": "xy 1  xy 1  xz 1 -> quorum 2 xyz; sync 1 xz; quorum 1 xz",
     "one is exchanged, and the sets stay nested": "x 0  xyz 3  wyz 1 +x -> sync 4 wxyz; quorum 2 wyz; sync 1 wyz",
-    "one is lost, one is unwanted": "xy 1  xy 1  z 1 +x -> sync 1 x; quorum 0 x; sync 2 xz; quorum 0 z; sync 1 z",
+    "all are exchanged": "xy 1  xy 1  z 1 +xy -> quorum 2 xyz; sync 1 z; quorum 0 z",
+    "the lost one goes first": "wxy 1  wxy 2  z 1 +wx -> sync 2 wx; quorum 0 wx; sync 3 wxz; quorum 0 z; sync 1 z",
     "from priority mode": "x 0  x 1  xyz 1 -> quorum 2 xyz; sync 1 xyz",
 }
 PRIORITY = {
