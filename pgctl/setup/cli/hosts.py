@@ -113,7 +113,9 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         seen = member.state or ""
         context.print_progress("PostgreSQL", seen)
         is_leader = seen == State.RUNNING and cluster.leader_name == name
-        if is_leader or health.is_streaming(member) or health.catches_up_later(member):
+        is_up = is_leader or health.is_streaming(member) or health.catches_up_later(member)
+        # The first member of a standby cluster streams before its agent has stored the cluster's settings.
+        if is_up and cluster.config is not None:
             return
         job = member_operations.job(member_operations.explain(context, member)[0])
         context.print_status(job or "")
