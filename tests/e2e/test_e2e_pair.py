@@ -3,7 +3,7 @@
 import json
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -11,6 +11,7 @@ import urllib3
 
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import STEADY, Cluster
+from tests.e2e.test_e2e_alerts import SECRET, Webhook
 
 pytestmark = pytest.mark.e2e
 
@@ -146,3 +147,18 @@ def test_clusters_without_a_pair_exchange_their_roles_by_two_commands(tmp_path: 
             assert "has replayed all its WAL" in succeeds(standby, "promote-cluster", "--yes")
             tell(standby, "after")
             main.wait("it follows", lambda: rows(main) == {"before", "after"})
+
+
+@pytest.mark.slow
+def test_a_major_upgrade_is_refused_and_a_silent_partner_sends_an_alert(pair: tuple[Cluster, Cluster], to: int) -> None:
+    main, standby = pair
+    await_ready(main)
+    refused = main.pgctl("upgrade", "--to", str(to), "--yes", timeout=150)
+    said = " ".join((refused.stdout + refused.stderr).split())
+    assert refused.returncode == 1 and "must be cloned again" in said and "pgctl unpair" in said, said
+    with closing(Webhook()) as webhook:
+        webhook.answers["POST", SECRET] = (200, "ok")
+        succeeds(main, "edit-config", "--force", "-s", f"notify.url={webhook.setting['notify']['url']}")
+        standby.lose_host("dr1")
+        silence = f"no member of {standby.plan.scope} has answered"
+        main.wait("the alert arrives", lambda: any(silence in body["text"] for body in webhook.received("degraded")), 120)
