@@ -241,7 +241,8 @@ class Hosts:
             status = Path(script("scripts/hosts.sh root", self.environment), "var/lib/dpkg/status")
             script(
                 "apt-get -qq -y --download-only --no-install-recommends -o Dir::Cache::pkgcache= -o APT::Sandbox::User=root "
-                f"-o Dir::Cache::archives={directory} -o Dir::State::status={status} install {names}"
+                f"-o Dir::Cache::archives={directory} -o Dir::State::status={status} "
+                f"-o Debug::NoLocking=1 install {names}"  # it only reads that status, as other runs may at the same time
             )
         at_once(lambda host: host.run(f"{_INSTALL} /srv/debs/{directory.name}/*.deb >/dev/null"), on or self)
 
