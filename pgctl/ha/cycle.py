@@ -102,8 +102,12 @@ def _ask_further_questions(view: View) -> _Reading:
     if (question := early_loss.question(view)) is not None:
         lease_lasts_until = yield question
         view = replace(view, memory=view.memory.put(early_loss.with_answer(view, lease_lasts_until)))
-    if (question := failsafe.members_to_ask(view)) is not None:
-        view = replace(view, failsafe_answers=(yield question))
+    if failsafe.is_needed(view):
+        # A read of the DCS that hung has used up seconds of the lease since the cycle began.
+        deadline = yield ReadLeaseDeadline()
+        now = yield ReadClock()
+        if failsafe.due(view, deadline - now):
+            view = replace(view, failsafe_answers=(yield failsafe.members_to_ask(view)))
     if (question := readings.peers(view)) is not None:
         view = replace(view, peers=(yield question))
     if (question := readings.upstream_history(view)) is not None:

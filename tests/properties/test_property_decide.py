@@ -35,7 +35,8 @@ def deciding_is_total_and_repeatable(view: View) -> None:
     assert view.now <= first.wake_at <= view.now + view.settings.loop_wait
     readings.peers(view)
     readings.upstream_history(view)
-    failsafe.members_to_ask(view)
+    if failsafe.is_needed(view):
+        failsafe.members_to_ask(view)
 
 
 @holds

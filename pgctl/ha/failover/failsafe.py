@@ -95,11 +95,16 @@ def topology(view: ReadView) -> dict[str, str]:
     return {**named, view.me: view.host.api_url}
 
 
-def due(view: View) -> bool:
-    """Whether this member is the leader, the DCS cannot be read, and the lease runs out."""
-    left, settings = view.lease.left(view.now), view.settings
+def is_needed(view: View) -> bool:
+    """Returns whether this member is the leader, cannot read the DCS, and may continue by the members' promises."""
+    return view.lease.held and view.cluster is None and not view.settings.pause and usable(view)
+
+
+def due(view: View, lease_left: float) -> bool:
+    """Returns whether it is time to ask the members, if so many seconds are left of the lease."""
+    settings = view.settings
     below = max(DUE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
-    return view.cluster is None and not settings.pause and 0 < left < below
+    return 0 < lease_left < below
 
 
 def usable(view: View) -> bool:
@@ -116,10 +121,8 @@ def _asked(view: View) -> dict[str, str]:
     return {**(written.stored or {}), **written.tried}
 
 
-def members_to_ask(view: View) -> AskMembers | None:
-    """The members to ask now; none when it is too early, or the mode cannot be used."""
-    if not due(view) or not usable(view):
-        return None
+def members_to_ask(view: View) -> AskMembers:
+    """Returns the request that asks all other members for their promise."""
     others = tuple((name, url) for name, url in sorted(_asked(view).items()) if name != view.me)
     host = view.host
     return AskMembers(others, Ping(host.name, host.conn_url, host.api_url, wanted_slots.positions(view), view.settings.ttl))

@@ -1,11 +1,15 @@
 """A rule judges the lease as it is when the readings are done."""
 
+from contextlib import suppress
+
 import pytest
 
 from pgctl.ha.cycle import cycle
+from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import APPLIED, ReadCluster, ReadLeaseDeadline, ReadServer, Unreadable
-from pgctl.ha.types.view import View
+from pgctl.ha.types.effects import APPLIED, AskMembers, ReadClock, ReadCluster, ReadLeaseDeadline, ReadServer, Unreadable
+from pgctl.ha.types.view import Lease, View
+from pgctl.model.settings import Settings
 from tests.unit.ha.test_sync_next_step import READ, seen
 
 NEARLY_OUT = """
@@ -27,3 +31,22 @@ def test_a_primary_whose_lease_was_renewed_during_a_slow_read_continues(left: fl
         while True:
             request = steps.send(answers.get(type(request), APPLIED))
     assert end.value.value.decision.rule == rule
+
+
+@pytest.mark.parametrize(("read_took", "renewed", "asks"), [(0, False, False), (3, False, True), (3, True, False)])
+def test_the_members_are_asked_by_what_a_read_that_hung_has_left_of_the_lease(read_took, renewed, asks) -> None:
+    view = seen(READ, NEARLY_OUT)
+    memory = view.memory._replace(settings=Settings(failsafe_mode=True, ttl=30)).put(Topology({"a": "http://a"}))
+    answers = {
+        ReadCluster: Unreadable("timed out"),
+        ReadServer: view.server,
+        ReadClock: view.now + read_took,
+        ReadLeaseDeadline: view.now + (30 if renewed else 21),
+        AskMembers: None,
+    }
+    steps = cycle(View(view.now, view.wall, view.host, memory=memory, lease=Lease(True, view.now + 21)), CORE)
+    requests = [next(steps)]
+    with suppress(StopIteration):
+        while not isinstance(requests[-1], AskMembers):
+            requests.append(steps.send(answers.get(type(requests[-1]), APPLIED)))
+    assert isinstance(requests[-1], AskMembers) is asks
