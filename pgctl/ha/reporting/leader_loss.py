@@ -7,8 +7,9 @@ a quorum of 0 every listed member has every acknowledged commit; with a higher o
 
 Then no commit was acknowledged after the last one that arrived here. That alone is no downtime, as the clients may have been
 idle. It counts from when the leader had also missed a renewal of its lease and the stream had ended, if it did end; or from
-the last commit, if commits came steadily until the renewals ceased. Probes of its host tell better, and fast failover waits
-for no renewal.
+the last commit, if commits came steadily until the renewals ceased and the stream stayed open. A server that closes the
+stream has outlived its agent, and may have accepted writes until then. Probes of its host tell better, and fast failover
+waits for no renewal.
 """
 
 from typing import NamedTuple
@@ -103,7 +104,7 @@ def _silent_since(view: View, found: LeaderLoss, commits: downtime.Commits) -> I
         return Instant(max(probed, last or probed))
     if view.settings.fast_failover:
         return found.silent_since
-    if last is not None and commits.acknowledged == commits.last:
+    if last is not None and commits.acknowledged == commits.last and found.stream_ended_at is None:
         prompt = view.began(found.arrived_at) - last <= view.settings.loop_wait + downtime.QUIET
         if prompt and last >= found.noticed_at - _CEASED * ttl:
             return Instant(last + downtime.QUIET)

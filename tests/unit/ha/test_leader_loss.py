@@ -76,6 +76,10 @@ def test_idle_time_is_no_downtime():
     assert (fenced.refused, fenced.cause) == ((2, 69), "")
 
 
+def test_a_server_that_outlived_its_agent_is_not_down_from_its_last_commit():
+    assert failover(last_commit=100, stream_ends=116).refused == (2, 19)
+
+
 def test_wal_that_is_not_replayed_may_have_later_commits():
     assert failover(unreplayed=900).refused == (1, 19)
 
