@@ -164,11 +164,8 @@ def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | Require
             return None if enforcing_both == current.required else enforcing_both
     if fewer_voters := _drop_unwanted_voters(current, goal):
         return fewer_voters
-    survivors = published.voters & current.streaming
-    confirming = required_for(published).needed
-    if confirming <= len(survivors) < len(published.voters):
-        # The quorum can do without its lost voters. They leave first, and the others are exchanged afterwards.
-        without_lost = goal_for(survivors, confirming, quorum=True)
+    if (without_lost := _without_lost_voters(current)) is not None:
+        # They leave first, and the others are exchanged afterwards.
         if may_publish(without_lost.published, current):
             return without_lost.published
         return None if without_lost.required == current.required else without_lost.required
@@ -176,6 +173,15 @@ def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | Require
     if with_replacements is None:
         return PublishedVoters()
     return None if with_replacements == current.required else with_replacements
+
+
+def _without_lost_voters(current: CurrentSync) -> Goal | None:
+    """Returns the present quorum without the voters that do not stream, or None if it has none or cannot do without them."""
+    published = current.published
+    survivors = published.voters & current.streaming
+    confirming = required_for(published).needed
+    can_do_without = confirming <= len(survivors) < len(published.voters)
+    return goal_for(survivors, confirming, quorum=True) if can_do_without else None
 
 
 def _with_replacements(current: CurrentSync, goal: Goal) -> RequiredStandbys | None:
