@@ -135,6 +135,16 @@ class Agent:
         wakeup = Wakeup()
         lease = SharedLease()
         promise = SharedPromise(lease, platform.promise_file, lambda: fence.armed)
+        published_state = PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, platform.serves)
+        steps = Steps(
+            server,
+            poolers,
+            configuration.bootstrap,
+            clock,
+            lambda: self.driver.may_write(),
+            wakeup.set,
+            published_state.note_promotion,
+        )
         return Services(
             section.name,
             clock,
@@ -145,13 +155,10 @@ class Agent:
             platform.client,
             lease,
             promise,
-            PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, platform.serves),
+            published_state,
             fence,
             platform.watchdog,
-            Jobs(
-                Steps(server, poolers, configuration.bootstrap, clock, lambda: self.driver.may_write(), wakeup.set),
-                {**TABLE, **self._extensions.jobs},
-            ),
+            Jobs(steps, {**TABLE, **self._extensions.jobs}),
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
             Prober(server.configured, clock, wakeup.set),

@@ -11,6 +11,7 @@ from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.ha.types.jobs import Promote
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql.process import controldata
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
 from tests.contract.services import wait_for
@@ -35,6 +36,8 @@ def test_a_promotion_that_hangs_ends_with_its_server(
         wait_for(lambda: jobs.latest().irrevocable, what="the point of no return")
         assert not jobs.wait(Seconds(1))
         assert beta.look().phase is Phase.STANDBY
+        assert controldata.is_in_production(alpha.server.configured())
+        assert not controldata.is_in_production(beta.server.configured())
         jobs.cancel("somebody else can lead")
         assert jobs.wait(Seconds(60))
         found, control = jobs.latest(), beta.look_until(Phase.DOWN).control

@@ -295,7 +295,7 @@ class LocalServer:
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: object,
-        on_open: object,
+        on_open: Callable[[], None],
     ) -> int:
         self.require(Operation.PROMOTE)
         self.need_disk_space()
@@ -311,6 +311,7 @@ class LocalServer:
             sleep(LOOK)
         if server.phase is not Phase.PRIMARY:
             raise ServerError("the server was not promoted")
+        on_open()
         return server.timeline
 
     def _promoted(self, number: int, timeline: int) -> None:

@@ -33,6 +33,7 @@ from pgctl.config.sections import RestSection
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
+from pgctl.ha.types.view import View
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
@@ -176,7 +177,7 @@ class RequestHandler:
         if request.wants_catalogs:
             with suppress(Refused):  # the answer then has the last findings
                 yield from self._in("catalogs", self._published_state.renew_inspection, _CATALOGS_WITHIN)
-        if request.asks_for_primary:
+        if request.asks_for_primary and not held:
             yield from self._await_primary()
         if request.asks_members:
             request = yield from self._in("members", partial(self._with_members, request, requester))
@@ -214,12 +215,12 @@ class RequestHandler:
 
     def _await_primary(self) -> Steps[None]:
         """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
-        until, view = Instant(self.clock.now() + BECOMING_PRIMARY), self._published_state.last_view
+        state = self._published_state
+        until = Instant(self.clock.now() + BECOMING_PRIMARY)
+        edition = state.edition
         with suppress(TimeoutError):
-            while (
-                isinstance(member_key.running_job(view), StartPrimary | Promote) and view.server.phase is not Phase.PRIMARY
-            ):
-                view = yield from waits.delivery(partial(self._published_state.after_view, view), until)
+            while _is_becoming_primary(state.last_view):
+                edition = yield from waits.delivery(partial(state.after_edition, edition), until)
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:
         found = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
@@ -330,3 +331,7 @@ class RequestHandler:
             return (yield from waits.delivery(queue, deadline))
         except TimeoutError:
             return accepted.timeout_reply
+
+
+def _is_becoming_primary(view: View) -> bool:
+    return isinstance(member_key.running_job(view), StartPrimary | Promote) and view.server.phase is not Phase.PRIMARY

@@ -1,10 +1,10 @@
 """Health checks: which path asks for which check, and whether the published state passes it. Pure.
 
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
-`standby_leader` need both the lease and a server that was *seen* in that role. An observation does not count if it is older
-than two TTLs, or if the process has ended since. A standby with diverged data, or whose replay hangs, is no replica. A
-server that fails the probe passes no check, and one that has stopped for wraparound is only good for reading. `/leader`
-needs only the lease.
+`standby_leader` need both the lease and a server that was *seen* in that role, by a cycle or by the job that promoted it. An
+observation does not count if it is older than two TTLs, or if the process has ended since. A standby with diverged data, or
+whose replay hangs, is no replica. A server that fails the probe passes no check, and one that has stopped for wraparound is
+only good for reading. `/leader` needs only the lease.
 """
 
 from collections.abc import Mapping
@@ -64,13 +64,15 @@ def _results(
     """The result of each check, by its name."""
     view = snapshot.view
     serves, wraparound = serving.reported(view) is None, view.server.wraparound
-    phase = view.server.phase if serves and api_status.fresh(snapshot, now) else Phase.HUNG
+    last_seen = Phase.PRIMARY if snapshot.promoted else view.server.phase
+    phase = last_seen if serves and api_status.fresh(snapshot, now) else Phase.HUNG
     role, running = body["role"], serves and body["state"] == State.RUNNING
     sync, quorum = "sync_standby" in body, "quorum_standby" in body
     cluster = api_status.known_cluster(snapshot, now)
     standby_cluster = view.settings.standby_cluster is not None
     locked = snapshot.lease.left(now) > 0
-    replica = running and role == Role.REPLICA and not view.host.tags.noloadbalance and not _diverged(snapshot)
+    replica = running and role == Role.REPLICA and not snapshot.promoted
+    replica = replica and not view.host.tags.noloadbalance and not _diverged(snapshot)
     wanted = query.get("replication_state") in (None, body.get("replication_state"))
     replica = replica and not _lagging(query, snapshot, now) and not _stale(query, snapshot, now)
     replica = replica and wanted and not replay_progress.hangs(view)

@@ -54,10 +54,10 @@ class HeldChecks:
         self._published_state = published_state
         self._clock = clock
         self._checks: list[_Check] = []
-        self._view = published_state.last_view
+        self._edition = published_state.edition
         self._next_look = Instant(0)
         self._statuses: dict[object, int] = {}
-        """The answers for `_view`, until `_next_look`. All hosts ask the same."""
+        """The answers for `_edition`, until `_next_look`. All hosts ask the same."""
 
     def hold(self, request: HttpRequest, header: str) -> Steps[None]:
         """Returns when the check is to be answered. Raises Refused if its `wait` is no duration."""
@@ -81,17 +81,18 @@ class HeldChecks:
 
     def _wait(self, check: _Check, until: Instant) -> Steps[None]:
         if check is self._checks[0]:
-            after_view = partial(self._published_state.after_view, self._view)
-            yield from waits.delivery(after_view, min(until, self._next_look))
+            next_edition = partial(self._published_state.after_edition, self._edition)
+            yield from waits.delivery(next_edition, min(until, self._next_look))
         else:
             yield Wait(until, begin=partial(setattr, check, "resume"))
 
     def _look(self) -> None:
         """Renews the answers if they may be outdated, and wakes the checks for which they are news."""
-        view, now = self._published_state.last_view, self._clock.now()
-        if view is self._view and now < self._next_look:
+        edition = self._published_state.edition
+        now = self._clock.now()
+        if edition is self._edition and now < self._next_look:
             return
-        self._view = view
+        self._edition = edition
         self._next_look = Instant(now + _LOOK_EVERY)
         self._statuses.clear()
         for check in filter(self._has_news, self._checks):

@@ -36,7 +36,8 @@ class AgentSnapshot:
     read of the DCS, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
     was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
     a standby's recent lag, oldest first, and `leader_position_at` how far the leader was at an earlier moment. `writable_at`
-    is the last cycle that found a working primary. `votes` are etcd's, if it runs on the cluster's own hosts.
+    is the last cycle that found a working primary. `votes` are etcd's, if it runs on the cluster's own hosts. `promoted`
+    says that this agent has promoted the standby in `view` since.
     """
 
     scope: str
@@ -57,11 +58,12 @@ class AgentSnapshot:
     alerts: Mapping[str, object] | None = None
     inspection: Inspection = Inspection()
     contact: Contact = Contact()
+    promoted: bool = False
 
 
 class PublishedState:
-    """The loop sets view and decision, the host's maintenance thread sets etcd's members, and the REST server sets
-    positions.
+    """The loop sets view and decision, the host's maintenance thread sets etcd's members, the REST server sets
+    positions, and a job notes its promotion.
 
     Lease and promise are read from their sources, so they are newer than any view.
     """
@@ -91,7 +93,10 @@ class PublishedState:
         self._lease = lease
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
-        self._awaiting: deque[Callable[[View], None]] = deque(maxlen=_MOST_AWAITING)
+        self._promoted_at: Instant | None = None
+        self.edition = object()
+        """It is replaced whenever a view or a promotion is published."""
+        self._awaiting: deque[Callable[[object], None]] = deque(maxlen=_MOST_AWAITING)
         self._sleepers: dict[threading.Event, Callable[[View], object]] = {}
         self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answers."""
@@ -112,8 +117,13 @@ class PublishedState:
         self._snapshot = _with_view(self._snapshot, view)
         for listener in self.view_listeners:
             listener(view)
-        self._notify()
+        self._announce()
         self._wake_sleepers()
+
+    def note_promotion(self, now: Instant) -> None:
+        """Publishes that the server has just left recovery. A cycle shows that later, as it reads the DCS first."""
+        self._promoted_at = now
+        self._announce()
 
     def wake_when(self, condition: Callable[[View], object], event: threading.Event) -> None:
         """Sets the event once the published view meets the condition. The loop tests that, so it must do no I/O."""
@@ -126,16 +136,20 @@ class PublishedState:
                 self._sleepers.pop(event, None)
                 event.set()
 
-    def after_view(self, view: View, deliver: Callable[[View], None]) -> None:
-        """Calls `deliver`, in any thread, once a later view than this one is published."""
+    def after_edition(self, edition: object, deliver: Callable[[object], None]) -> None:
+        """Calls `deliver`, in any thread, with the present edition once that is a later one than this."""
         self._awaiting.append(deliver)
-        if self.last_view is not view:
+        if self.edition is not edition:
             self._notify()
+
+    def _announce(self) -> None:
+        self.edition = object()
+        self._notify()
 
     def _notify(self) -> None:
         with suppress(IndexError):  # another thread has taken the last one
             for _ in range(len(self._awaiting)):
-                self._awaiting.popleft()(self.last_view)
+                self._awaiting.popleft()(self.edition)
 
     def set_decision(self, view: View, decision: Decision, now: Instant | None = None) -> None:
         """Publishes a finished cycle, which ended `now`, or else at the view's own instant."""
@@ -185,6 +199,7 @@ class PublishedState:
             server = replace(server, phase=Phase.STOPPING)
         if server is not view.server:
             view = replace(view, server=server)
+        view_is_older = self._promoted_at is not None and view.now <= self._promoted_at
         return replace(
             snapshot,
             view=view,
@@ -194,6 +209,7 @@ class PublishedState:
             alerts=self.alerts,
             inspection=self.inspection,
             contact=self.contact,
+            promoted=view_is_older and server.phase is Phase.STANDBY,
         )
 
 

@@ -38,6 +38,7 @@ class PoolerWorker:
         self._paused: tuple[Pooler, ...] = ()
         self._threads: tuple[threading.Thread, ...] = ()
         self._given_up = threading.Event()
+        self._resumed_for_promotion = False
 
     def pause(self, may_write: Callable[[], bool]) -> str:
         """Pauses all poolers. Returns the result for each in words; empty if there are none."""
@@ -45,6 +46,7 @@ class PoolerWorker:
         if not poolers:
             return ""
         self._given_up.set()
+        self._resumed_for_promotion = False
         for thread in self._threads:  # a resume in flight would undo the pause
             thread.join()
         self._paused = poolers
@@ -61,10 +63,18 @@ class PoolerWorker:
 
     def tell(self, action: str, role: str) -> None:
         """Reacts to a change of the server. `action` and `role` are those that the callbacks get."""
+        is_done = self._resumed_for_promotion and (action, role) == ("on_role_change", "primary")
+        self._resumed_for_promotion = False
         if action == "on_stop" or role == "demoted":
             self._given_up.set()
-        else:
+        elif not is_done:
             self._resume(self._paused if role == "replica" else self._server.poolers)
+
+    def resume_after_promotion(self) -> None:
+        """Resumes the poolers at once, unless a callback may have to move an address first. Then `tell` does it."""
+        if self._server.poolers and not self._server.has_callback("on_role_change"):
+            self._resume(self._server.poolers)
+            self._resumed_for_promotion = True
 
     def resume(self) -> None:
         """Resumes the poolers, as the server was not stopped after all."""

@@ -89,7 +89,7 @@ def _write_signal_file(instance: Instance) -> None:
 
 def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Callable[[], None]) -> None:
     late = instance.after(_HELD_UP)
-    while not _in_production(instance):
+    while not controldata.is_in_production(instance):
         if postmasters.find(instance) is None:
             raise ServerError("the server ended while it was being promoted", hint="Read the server log.")
         if instance.clock.now() >= deadline:
@@ -105,10 +105,3 @@ def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Ca
         for pid in startup:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
-
-
-def _in_production(instance: Instance) -> bool:
-    with suppress(ServerError):
-        found = controldata.read(instance)
-        return found is not None and found.state == "in production"
-    return False

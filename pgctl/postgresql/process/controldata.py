@@ -3,6 +3,7 @@
 Source: PostgreSQL 15, pg_controldata.
 """
 
+import sys
 from contextlib import suppress
 
 from pgctl.model import lsn as lsns
@@ -16,6 +17,9 @@ from pgctl.primitives.errors import ServerError
 _LIMIT = 5.0
 _SIZE = 512
 """Bytes of the file that have content: PostgreSQL keeps it within one sector of a disk. Source: pg_control.h."""
+_STATE = slice(16, 20)
+_IN_PRODUCTION = (6).to_bytes(4, sys.byteorder)
+"""The place of the field `state`, and DB_IN_PRODUCTION, are the same in every supported version. Source: pg_control.h."""
 _PRINTED_AS = {"max_prepared_transactions": "max_prepared_xacts", "max_locks_per_transaction": "max_locks_per_xact"}
 """Parameters for which pg_controldata has other names than the server."""
 
@@ -78,6 +82,11 @@ def read(instance: Instance) -> ControlData | None:
             _parsed.pop(next(iter(_parsed)), None)
         _parsed[raw] = parse(done.require("pg_controldata failed"))
     return _parsed[raw]
+
+
+def is_in_production(instance: Instance) -> bool:
+    """Returns whether pg_control has that state. It runs no program, because clients wait for the answer in a promotion."""
+    return content(instance)[_STATE] == _IN_PRODUCTION
 
 
 def read_if_possible(instance: Instance) -> ControlData | None:

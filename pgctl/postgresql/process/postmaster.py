@@ -311,10 +311,10 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
     After the crash of a child, a fast stop may then never end: since version 15 the postmaster waits for a checkpointer that
     it has not told to stop.
     """
-    data = controldata.read_if_possible(instance)
-    if data is None or data.state not in ("in production", "in crash recovery"):
+    if not any(title.endswith(": startup") or ": startup recovering " in title for title in titles(postmaster).values()):
         return False
-    return any(title.endswith(": startup") or ": startup recovering " in title for title in titles(postmaster).values())
+    data = controldata.read_if_possible(instance)  # only now, as it may run a program while the poolers' clients wait
+    return data is not None and data.state in ("in production", "in crash recovery")
 
 
 def _wait_for_exit(

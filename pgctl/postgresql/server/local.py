@@ -267,6 +267,10 @@ class Server:
         """Starts the configured callback in the background, and ends one that still runs. Its result is only logged."""
         self._callbacks.run(self._configuration.options(), action, role)
 
+    def has_callback(self, action: str) -> bool:
+        """Returns whether a callback is configured for that action. Any thread may ask."""
+        return bool(self._configuration.options().callbacks.get(action))
+
     def callback_ended(self, longest: Seconds) -> bool:
         """Whether all callbacks but on_reload end within `longest`. Any thread may ask."""
         return self._callbacks.ended(longest)

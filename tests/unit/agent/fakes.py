@@ -207,6 +207,7 @@ class FakeServer(Server):
         self.control = ControlData("shut down", "7000000000000000001", Lsn(1000), 1)
         self.bug: Exception | None = None
         self.named_poolers: tuple[Pooler, ...] = ()
+        self.configured_callbacks: tuple[str, ...] = ()
 
     def for_job(self, progress: Callable[[str], None], cancelled: Callable[[], bool]) -> "FakeServer":
         self.progress = progress
@@ -239,6 +240,9 @@ class FakeServer(Server):
         except ServerError as error:
             return str(error)
         return None
+
+    def has_callback(self, action: str) -> bool:
+        return action in self.configured_callbacks
 
     def callback_ended(self, longest: Seconds) -> bool:
         return True
@@ -371,6 +375,7 @@ class FakeServer(Server):
         held_up()
         self._do("promote")
         self.phase = Phase.PRIMARY
+        on_open()
         return 2
 
     def bootstrap(

@@ -69,3 +69,31 @@ def test_it_fails_if_the_promotion_takes_longer(services):
 def test_nothing_else_waits(services, path, job):
     publish(services, snapshots.standby(), job)
     assert status(ask(services, path).__next__) == 503
+
+
+def passed_checks(services):
+    snapshot = services.published_state.read()
+    requests = (routes.parse_request("OPTIONS", path) for path in ("/primary", "/replica"))
+    return [each.path for each in requests if routes.check_status(each, snapshot, services.clock.now()) == 200]
+
+
+def test_a_held_check_learns_of_a_promotion_before_a_cycle_has_seen_it(services):
+    publish(services, snapshots.standby(), Promote())
+    handler = RequestHandler(ApiOptions.of(RestSection()), services)
+    steps = handler.answer(routes.parse_request("OPTIONS", "/primary?wait=20s"), Requester("127.0.0.1"), "DOWN")
+    resumed = []
+    next(steps).begin(lambda: resumed.append(True))
+    assert passed_checks(services) == ["/replica"] and not resumed
+    services.published_state.note_promotion(services.clock.now())
+    assert resumed and status(steps.__next__) == 200
+    assert passed_checks(services) == ["/primary"]
+
+
+def test_a_promotion_counts_only_with_the_lease_and_until_a_later_view(services):
+    publish(services, snapshots.standby(), Promote())
+    services.published_state.note_promotion(services.clock.now())
+    services.lease.give_up()
+    assert passed_checks(services) == []
+    services.published_state.note_promotion(Instant(services.clock.now() - 1))
+    publish(services, snapshots.standby())
+    assert passed_checks(services) == ["/replica"]

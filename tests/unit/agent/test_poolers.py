@@ -76,3 +76,23 @@ def test_a_pause_waits_for_an_earlier_resume_that_is_still_on_its_way(server: Fa
     slow.set()
     pausing.join(PATIENCE)
     assert (early, server.calls) == ([RESUMED], [RESUMED, "pause poolers"])
+
+
+def test_a_promotion_resumes_them_at_once_unless_a_callback_must_run_first(server: FakeServer, worker: PoolerWorker) -> None:
+    server.configured_callbacks = ("on_role_change",)
+    worker.resume_after_promotion()
+    worker.pause(lambda: True)  # which waits for any resume that has begun
+    assert server.calls == ["pause poolers"]
+    server.configured_callbacks = ("on_stop",)
+    worker.resume_after_promotion()
+    assert eventually(lambda: server.calls == ["pause poolers", RESUMED])
+
+
+def test_the_cycle_does_not_repeat_the_resume_of_a_promotion(server: FakeServer, worker: PoolerWorker) -> None:
+    worker.resume_after_promotion()
+    assert eventually(lambda: server.calls == [RESUMED])
+    worker.tell("on_role_change", "primary")
+    worker.pause(lambda: True)
+    assert server.calls == [RESUMED, "pause poolers"]
+    worker.tell("on_role_change", "primary")
+    assert eventually(lambda: server.calls == [RESUMED, "pause poolers", RESUMED])

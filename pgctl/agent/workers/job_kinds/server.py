@@ -91,7 +91,7 @@ def promote(steps: Steps, job: Promote) -> str:
         deadline=steps.after(PROMOTE_WITHIN),
         point_of_no_return=lambda: _committed(steps),
         held_up=steps.end_replay_blockers,
-        on_open=steps.wake,  # proxies and poolers follow the next cycle
+        on_open=steps.admit_clients,
     )
     _note_lost(steps, job, timeline)
     return f"timeline={timeline}"

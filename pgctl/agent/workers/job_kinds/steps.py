@@ -44,6 +44,7 @@ class Steps:
     clock: Clock
     may_write: Callable[[], bool]
     wake: Callable[[], None]
+    publish_promotion: Callable[[Instant], None] = lambda now: None
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
     later_conf: Callable[[], ServerConfig | None] = lambda: None
@@ -90,6 +91,12 @@ class Steps:
     def cut_off(self) -> None:
         """Notes when the server stopped accepting writes."""
         self.change(lambda state: replace(state, cut_off=self.clock.now()))
+        self.wake()
+
+    def admit_clients(self) -> None:
+        """Tells the proxies and poolers that the server has been promoted, without waiting for a cycle to see that."""
+        self.publish_promotion(self.clock.now())
+        self.poolers.resume_after_promotion()
         self.wake()
 
     def note_own_wal(self, source: Upstream) -> None:
