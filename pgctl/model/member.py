@@ -116,6 +116,8 @@ class RejectedParameter(NamedTuple):
     value: str
     reason: str
     used: str = ""
+    unknown: bool = False
+    """Whether the server has no parameter of that name."""
 
     def __str__(self) -> str:
         value = "(hidden)" if re.search(_MAY_HOLD_SECRETS, self.name) else f'"{self.value[:60]}"'

@@ -32,11 +32,12 @@ class Line(NamedTuple):
     value: str = ""
     fault: str = ""
 
-    def rejected(self, reason: str, used: str = "") -> RejectedParameter:
+    def rejected(self, reason: str, used: str = "", *, unknown: bool = False) -> RejectedParameter:
         """The line as a rejected parameter. A line that cannot be parsed is named by its first word."""
         name, _, rest = self.text.strip().partition(" ")
         place = f', in "{self.path}" line {self.number}' if self.number else ""
-        return RejectedParameter(self.name or name, self.value if self.name else rest.strip(), f"{reason}{place}", used)
+        value = self.value if self.name else rest.strip()
+        return RejectedParameter(self.name or name, value, f"{reason}{place}", used, unknown)
 
 
 def lines(path: Path, depth: int = 0) -> Iterator[Line]:
@@ -111,11 +112,11 @@ def faults(output: Sequence[str], of: Sequence[Line], left: Sequence[int]) -> di
     found = {}
     for message in output:
         if (place := _PLACE.search(message)) and (index := int(place[1]) - 1) in left:
-            unknown = "unrecognized configuration parameter" in message
-            found[index] = of[index].rejected(rejections.UNKNOWN if unknown else "syntax error")
+            unknown = rejections.UNRECOGNIZED in message
+            found[index] = of[index].rejected(rejections.UNKNOWN if unknown else "syntax error", unknown=unknown)
     if found:
         return found
     in_force = {of[index].name: index for index in left if of[index].name}
     for each in rejections.read(output, {name: of[index].value for name, index in in_force.items()}):
-        found[in_force[each.name]] = of[in_force[each.name]].rejected(each.reason, each.used)
+        found[in_force[each.name]] = of[in_force[each.name]].rejected(each.reason, each.used, unknown=each.unknown)
     return found

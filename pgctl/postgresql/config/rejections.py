@@ -23,6 +23,8 @@ _NOT_WRITTEN = parameters.NOT_FOR_STANDBYS | {
 }  # fmt: skip
 """Parameters that are written elsewhere, or do not exist in this version."""
 INCLUDES = frozenset({"include", "include_if_exists", "include_dir"})
+UNRECOGNIZED = "unrecognized configuration parameter"
+"""PostgreSQL's words for a name that it does not know. `UNKNOWN` is what people read instead."""
 UNKNOWN = "no parameter of this PostgreSQL version"
 _LIKENESS = 0.8
 """High enough that a name of another version does not count as misspelt."""
@@ -78,28 +80,27 @@ def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, 
 def read(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
     """The server's messages about the parameters in question, each once."""
     names = {name.lower(): name for name in asked}
-    reasons: dict[str, str] = {}
-    used: dict[str, str] = {}
+    rejected: dict[str, RejectedParameter] = {}
     current = ""
     for match in filter(None, map(_MESSAGE.search, output)):
         kind, text = match.groups()
         if kind in ("DETAIL", "HINT"):
             if current:
-                reasons[current] += f"; {text[:1].lower()}{text[1:].rstrip('.')}"
+                reason = f"{rejected[current].reason}; {text[:1].lower()}{text[1:].rstrip('.')}"
+                rejected[current] = rejected[current]._replace(reason=reason)
             continue
         current = next((names[word.lower()] for word in re.findall(r'"([^"]*)"', text) if word.lower() in names), "")
-        if current in reasons:
+        if current in rejected:
             current = ""
         if current:
-            reasons[current] = _reason(text, current)
-            used[current] = _bound(text)
-    return tuple(RejectedParameter(name, asked[name], reason, used[name]) for name, reason in reasons.items())
+            unknown = text.startswith(UNRECOGNIZED)
+            reason = UNKNOWN if unknown else _reason(text, current)
+            rejected[current] = RejectedParameter(current, asked[current], reason, _bound(text), unknown)
+    return tuple(rejected.values())
 
 
 def _reason(text: str, name: str) -> str:
     """The message without the parameter's name, which the caller shows already."""
-    if text.startswith("unrecognized configuration parameter"):
-        return UNKNOWN
     if text.startswith("invalid value for parameter"):
         return "not a valid value"
     return re.sub(rf'(?: for)? ?parameter "{re.escape(name)}" ?', " ", text, flags=re.IGNORECASE).strip()
@@ -117,14 +118,10 @@ def _bound(text: str) -> str:
         return ""
 
 
-def is_unknown(rejected: RejectedParameter) -> bool:
-    return rejected.reason.startswith(UNKNOWN)
-
-
 def with_suggestions(rejected: Iterable[RejectedParameter], known: Collection[str]) -> tuple[RejectedParameter, ...]:
     """The rejected parameters, with the nearest known name for each unknown one."""
     return tuple(
-        each._replace(reason=each.reason + spelling.in_brackets(each.name, known, _LIKENESS)) if is_unknown(each) else each
+        each._replace(reason=each.reason + spelling.in_brackets(each.name, known, _LIKENESS)) if each.unknown else each
         for each in rejected
     )
 

@@ -152,7 +152,7 @@ def forget() -> None:
 def suggest(instance: Instance, rejected: Iterable[RejectedParameter], until: Instant) -> tuple[RejectedParameter, ...]:
     """The rejected parameters, with the nearest name of this version for each unknown one."""
     found = tuple(rejected)
-    return rejections.with_suggestions(found, _names(instance, until)) if any(map(rejections.is_unknown, found)) else found
+    return rejections.with_suggestions(found, _names(instance, until)) if any(each.unknown for each in found) else found
 
 
 def _names(instance: Instance, until: Instant) -> tuple[str, ...]:

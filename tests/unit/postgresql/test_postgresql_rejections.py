@@ -23,11 +23,13 @@ from pgctl.postgresql.config import rejections
 )  # fmt: skip
 def test_a_message_is_read(output: str, reason: str, used: str) -> None:
     text = 'LOG:  skipping missing configuration file "/y"\n' + output + '\nFATAL:  configuration file "/a" contains errors'
-    assert rejections.read(text.splitlines(), {"x": "v", "y": "1"}) == (RejectedParameter("x", "v", reason, used),)
+    expected = RejectedParameter("x", "v", reason, used, unknown="unrecognized" in output)
+    assert rejections.read(text.splitlines(), {"x": "v", "y": "1"}) == (expected,)
 
 
 def test_an_unknown_name_gets_the_nearest_but_not_a_far_one() -> None:
-    rejected = [RejectedParameter(name, "1", rejections.UNKNOWN) for name in ("work_men", "stats_temp_directory")]
+    names = ("work_men", "stats_temp_directory")
+    rejected = [RejectedParameter(name, "1", rejections.UNKNOWN, unknown=True) for name in names]
     reasons = [each.reason for each in rejections.with_suggestions(rejected, ("work_mem", "data_directory"))]
     assert reasons == [f'{rejections.UNKNOWN} (did you mean "work_mem"?)', rejections.UNKNOWN]
 
