@@ -5,7 +5,6 @@ stored read like new ones, and the sentence of a rule, which the field `why` oft
 """
 
 from collections.abc import Mapping
-from datetime import UTC
 from string import Formatter
 from types import MappingProxyType
 from typing import NamedTuple
@@ -13,7 +12,7 @@ from typing import NamedTuple
 from pgctl.model import events, leader_change
 from pgctl.model.events import STOPS, Event, Journal, Refused
 from pgctl.primitives.errors import split_hint
-from pgctl.primitives.units import show_bytes, show_duration
+from pgctl.primitives.units import show_bytes, show_duration, show_moment
 
 
 class Wording(NamedTuple):
@@ -159,7 +158,7 @@ def document(journal: Journal, event: Event) -> dict[str, object]:
 def show_time(event: Event) -> str:
     """Returns the time of the event in UTC, or as it is stored if it cannot be read."""
     time = leader_change.time_of(event)
-    return f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC" if time.year > 1 else event.at
+    return show_moment(time) if time.year > 1 else event.at
 
 
 def side_effects(event: Event) -> list[str]:

@@ -138,19 +138,19 @@ def of_restart(
 
     With `moves` the leader hands over before its server is restarted.
     """
-    steps = [f"Each member restarts its server by itself{when}:"] if when else []
+    steps = [f"Each member will restart its server by itself{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
     for member in members:
         if member.name in unready:
-            steps.append(f"{member.name} is skipped.")
+            steps.append(f"{member.name} will be skipped.")
         elif member.name == cluster.leader_name and moves:
-            steps.append(f"{member.name} hands over{condition}, and comes back as a standby.")
+            steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
             writes = measured(cluster.journal, "switchover")
         elif member.name == cluster.leader_name:
-            steps.append(f"{member.name} is restarted{condition}, and stays the leader.")
+            steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
             writes = measured(cluster.journal, "restart")
         else:
-            steps.append(f"{member.name} is restarted{condition}, and streams again.")
+            steps.append(f"{member.name} will be restarted{condition}, and stream again.")
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     return Forecast("restart", tuple(steps), writes, f"Sessions on these servers will end. {NO_LOSS}", problems)
 
@@ -226,8 +226,8 @@ def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
 def reinit_step(name: str, why_data_go_first: str | None) -> str:
     """Says what a reinitialization does with the data of that member."""
     if why_data_go_first is None:
-        return f"{name} is stopped and cloned again. Its present data are deleted when the clone works."
-    return f"{name} is stopped, and its data are deleted BEFORE it is cloned again, because {why_data_go_first}."
+        return f"{name} will be stopped and cloned again. Its present data will be deleted once the clone works."
+    return f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
 
 
 def of_reinit(

@@ -10,7 +10,7 @@ from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import readiness
-from pgctl.primitives.units import show_bytes, show_seconds, show_span
+from pgctl.primitives.units import show_bytes, show_moment, show_seconds, show_span
 from pgctl.verdict.checks import Check, Extension, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity
 
@@ -160,7 +160,7 @@ def at_risk(scope: str, pair: Pair, link: Link) -> str:
 
 def _last_commit(report: Report) -> str:
     at = json_values.timestamp(report.last_commit or None)[0]
-    return "the last WAL arrived" if at is None else f"{at.astimezone(UTC):%b %d %H:%M:%S} UTC"
+    return "the last WAL arrived" if at is None else show_moment(at)
 
 
 def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
@@ -176,7 +176,7 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
     if not losses:
         return None
     *_, amount, member = max(losses)
-    took_over = f"which took over on {since:%b %d %H:%M} UTC"
+    took_over = f"which took over at {show_moment(since)}"
     return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
 
 

@@ -6,6 +6,7 @@ Knows no setting: bounds and defaults live in `model.settings`.
 import math
 import re
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import NewType
 
 Seconds = NewType("Seconds", float)
@@ -201,3 +202,8 @@ def show_seconds(duration: float) -> str:
             scaled = duration / size
             return f"{scaled:.0f}{unit}" if scaled >= 10 or scaled == round(scaled) else f"{scaled:.1f}{unit}"
     return f"{duration / 86400.0:.1f}d"
+
+
+def show_moment(moment: datetime) -> str:
+    """A point in time for people, which every option reads back: `2030-01-31 09:00:00 UTC`."""
+    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -10,7 +10,7 @@ from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_seconds, show_version
+from pgctl.primitives.units import show_bytes, show_moment, show_seconds, show_version
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
 
 APART = 5.0
@@ -117,7 +117,7 @@ def replay(reading: Reading) -> Iterator[Fact]:
         yield Fact(
             f"{answer.name} has {show_bytes(behind)} of WAL that it has not replayed",
             ("replay is paused" if paused else "replay is slow, or waits for a query there")
-            + (f"; its data is from {last:%Y-%m-%d %H:%M:%S} UTC" if last else ""),
+            + (f"; its data is from {show_moment(last)}" if last else ""),
             remedy if paused else f"if a query holds up replay, end it. To list the oldest ones, run `{remedy}`",
             answer.name,
         )

@@ -1,11 +1,11 @@
 """A switchover that is scheduled or under way: what it will do, and whether a scheduled one would work. Pure."""
 
 from collections.abc import Iterator
-from datetime import UTC
 
 from pgctl.model import failover_checks, request_conflicts
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.primitives.units import show_moment
 from pgctl.verdict.reading import Fact, Reading
 
 
@@ -18,7 +18,7 @@ def _scheduled(reading: Reading) -> str | None:
     request = reading.cluster.failover_request if reading.cluster else None
     if request is None or request.scheduled_at is None or request.scheduled_at <= reading.now:
         return None
-    return f"{_describe(request)} at {request.scheduled_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return f"{_describe(request)} at {show_moment(request.scheduled_at)}"
 
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:

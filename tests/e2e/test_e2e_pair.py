@@ -119,7 +119,7 @@ def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster,
         succeeds(asked, "switchover", "--to-cluster", target.plan.scope, "--yes")
         tell(target, target.plan.scope)
     assert rows(main) == {main.plan.scope, standby.plan.scope}
-    assert "already so" in succeeds(main, "switchover", "--to-cluster", main.plan.scope)
+    assert "is needed: " in succeeds(main, "switchover", "--to-cluster", main.plan.scope)
 
     # A cluster that answers is stopped first, and sends all its WAL.
     await_ready(main, standby)

@@ -116,7 +116,7 @@ def test_the_old_passwords_stay_until_the_standby_has_replayed_the_new_ones(pair
         file = stack.enter_context(output.open("w"))
         rotate = stack.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file))
         stack.callback(rotate.kill)
-        wait_while_it_runs("the roles are changed", lambda: "changed the roles" in output.read_text())
+        wait_while_it_runs("the roles are changed", lambda: "have their new passwords" in output.read_text())
         enough = refused_logins() + 3
         wait_while_it_runs("the command tries the standby again and again", lambda: refused_logins() >= enough)
         # The standby's server knows only the old passwords, so its agent would be shut out without them.

@@ -79,10 +79,11 @@ def recover(
     follow.print_repository(context, found, member)
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_exact_text(to)}
-        context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))
+        context.print_output(formats.single_result(f"{member.name} {text}.", {**value, "result": "restored"}))
         _print_links(context, member, plan.command(found.scope, member, to, only=False))
         _print_usage(context, found, member)
         return ExitCode.DONE
+    context.print_message(f"{member.name} {text}.")
     now = context.read_cluster(found.scope)  # another member may be the leader by now
     context.sent_requests[:] = [
         f"{member.name} becomes the leader of {found.scope}, with the data of {times.to_exact_text(to)}"
@@ -93,11 +94,13 @@ def recover(
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
     """Prints the result. `before` is the cluster under its former leader."""
-    line = f"{before.scope} is back at {times.to_exact_text(to)}, and {member.name} is the leader"
+    line = f"{before.scope} has been recovered to {times.to_exact_text(to)}, and {member.name} is the leader."
     value = {"cluster": before.scope, "member": member.name, "to": times.to_exact_text(to), "result": "recovered"}
     context.print_output(formats.single_result(line, value))
-    kept = f"today's data is on {before.leader_name}, in <data_dir>.diverged-<date>"
-    context.print_message(f"{kept}: delete it once you do not need it")
+    context.print_message(
+        f"The data from before the recovery are kept on {before.leader_name}, in <data_dir>.diverged-<date>. "
+        "Delete that directory once you no longer need it."
+    )
     return ExitCode.DONE
 
 

@@ -146,7 +146,7 @@ def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: dat
             detail=result.detail,
             hint=f"{result.leader or cluster.leader_name} is the leader, with today's data. To try it again: {again}.",
         )
-    context.print_message(f"{member.name} is the leader, and accepts writes")
+    context.print_message(f"{member.name} is the leader, and accepts writes.")
     _wait_for_standbys(context, cluster)
 
 

@@ -130,11 +130,12 @@ def follow(
         asked = tuple(waiting.values())
         for status, explanation in zip(ask_status(context, asked), explain(context, *asked), strict=True):
             outcome, text = judge(status, explanation)
-            context.print_progress(status.name, text)
             now = context.clock.now()
             if outcome is RequestOutcome.STARTED:
                 heard[status.name] = now
             under_way = outcome in (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
+            if under_way:
+                context.print_progress(status.name, text)
             if not under_way or now >= deadline or now - heard[status.name] > _NO_PROGRESS_TIMEOUT:
                 results[status.name] = MemberResult(status.name, RequestOutcome.UNKNOWN if under_way else outcome, text)
                 del waiting[status.name]

@@ -182,6 +182,18 @@ def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitC
     return CommandOutput((), table, value, (line,), code) if code else CommandOutput((line,), table, value)
 
 
+def describe_change(subject: str, result: str, detail: str) -> str:
+    """Returns the result of a change such as "promotion of prod" for people. An unknown one follows `warning:`."""
+    sentences = {
+        "done": f"The {subject} is complete: {detail}.",
+        "already so": f"No {subject} is needed: {detail}.",
+        "started": f"The {subject} has begun. {detail}.",
+        "would be done": f"The {subject} is possible. Nothing was changed.",
+        "unknown": f"the outcome of the {subject} is not known: {detail}",
+    }
+    return sentences[result]
+
+
 def format_output(output: CommandOutput, output_format: Format, *, colours: bool = True) -> str:
     """Returns the text for stdout, which is empty or ends with a newline. Users' text in it is escaped already."""
     if output_format is Format.TSV:

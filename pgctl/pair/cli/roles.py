@@ -1,7 +1,6 @@
 """`switchover --to-cluster`, and `promote-cluster` in a pair. The agents do the work, so Ctrl-C interrupts nothing."""
 
 from collections.abc import Callable, Mapping
-from datetime import UTC
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -14,8 +13,8 @@ from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import readiness
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
-from pgctl.primitives.units import Seconds, show_seconds, show_span
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, split_hint
+from pgctl.primitives.units import Seconds, show_moment, show_seconds, show_span
 from pgctl.rest import schema
 
 _POLL_INTERVAL = Seconds(0.25)
@@ -122,7 +121,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"Once they are in contact {pair.partner} then stops, and sets aside what it has committed.",
         ]
     at = json_values.timestamp(link.own.last_commit or None)[0]
-    last = "is not known" if at is None else f"is of {at.astimezone(UTC):%b %d %H:%M:%S} UTC"
+    last = "is not known" if at is None else f"was made at {show_moment(at)}"
     return [
         f"{silence} The last commit that reached {scope} {last}. Later ones will be missing here.",
         f"If {pair.partner} is only cut off, it still accepts writes. It stops as soon as it reaches {scope}.",
@@ -136,7 +135,7 @@ def request(context: CommandContext, member: Member, action: str) -> Mapping[str
         return json_values.fields(json_values.load(result.body))
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text, hint="`pgctl status` shows the outcome.")
-    message, _, hint = result.text.partition("  hint: ")
+    message, hint = split_hint(result.text)
     raise PgctlError(f"{member.name}: {message}", hint=hint)
 
 
@@ -194,6 +193,6 @@ def _await(context: CommandContext, cluster: Cluster, within: float, reached: Ca
 def _result(
     context: CommandContext, action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE
 ) -> ExitCode:
-    line = f"{action} {'to' if action == 'switchover' else 'of'} {target}: {result}, {detail}"
+    line = formats.describe_change(f"{action} {'to' if action == 'switchover' else 'of'} {target}", result, detail)
     value = {"cluster": target, "action": action, "result": result, "detail": detail}
     return context.print_output(formats.single_result(line, value, code))

@@ -22,7 +22,7 @@ from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair
 from pgctl.pair import networks
 from pgctl.pair.rules import following
-from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError, split_hint
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, MemberClient
 from pgctl.setup import ca, configuration, contact, defaults, host, next_host, yaml_edit
@@ -187,7 +187,7 @@ class OfCluster(_Standby):
             (answer,) = client.call_all([call], budget=self._context.budget(_ANSWER_WITHIN))
         report = partner.read_report(answer.document)
         if report is None:
-            message, _, hint = member_operations.read_answer(answer).text.partition("  hint: ")
+            message, hint = split_hint(member_operations.read_answer(answer).text)
             raise PeerError(f"{self._source} has not taken this standby cluster", detail=message, hint=hint)
         return report
 

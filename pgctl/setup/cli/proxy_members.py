@@ -11,7 +11,7 @@ from pgctl.model.member import Member
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Seconds, show_list
 from pgctl.rest import schema
 from pgctl.setup.cli import proxy_host
 from pgctl.setup.proxy import programs
@@ -53,7 +53,7 @@ def wait(context: CommandContext, members: Sequence[Member]) -> None:
         results = _ask(context, members, proxy)
         late = ", ".join(each.member for each in results if not (_standing(each) or Standing()).applied)
         if not late:
-            context.print_message(f"{', '.join(each.name for each in members)} followed.")
+            context.print_message(f"The change has been applied on {show_list([each.name for each in members])} too.")
             return
         if context.clock.now() > deadline:
             raise PgctlError(

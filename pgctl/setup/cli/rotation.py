@@ -14,7 +14,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values import json_values, sql_names
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.primitives.errors import PgctlError, RequestRefused
+from pgctl.primitives.errors import PgctlError, RequestRefused, split_hint
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
@@ -66,7 +66,7 @@ class Rotation:
             for name in self._change_roles() if self._secret is Secret.PASSWORDS else self._change_certificates():
                 self._context.print_status(f"{name} drops the old one")
                 self._ask(Step.FINISH, name)
-                self._context.print_message(f"{name}: no longer accepts the old {self._noun}")
+                self._context.print_message(f"{name} no longer accepts the old {self._noun}.")
         except PgctlError as error:
             error.hint = f"{error.hint} The change is half done, which is safe. {hosts.CONTINUE}".strip()
             raise
@@ -80,7 +80,7 @@ class Rotation:
         for name in self.members:
             self._context.print_status(f"{name} takes the new {self._noun}")
             self._ask(Step.SPREAD, first, to=name)
-            self._context.print_message(f"{name}: accepts the old and the new {self._noun}")
+            self._context.print_message(f"{name} accepts the old and the new {self._noun}.")
 
     def _check_members(self) -> None:
         """A host that has joined meanwhile may have the old secret only."""
@@ -103,7 +103,7 @@ class Rotation:
             opened.run("set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic")
             opened.run("; ".join(f"alter role {name} password '{each}'" for name, each in hashes.items()), _REPLAYED_WITHIN)
         self._ask(Step.USE, *self.members)
-        self._context.print_message(f"changed the roles {', '.join(roles)}")
+        self._context.print_message(f"These roles have their new passwords now: {', '.join(roles)}.")
         for member in self.members.values():
             self._await_login(member, new)
         return tuple(self.members)
@@ -189,7 +189,7 @@ def _progress(result: MemberResult) -> Progress:
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
     if result.status is None:
         raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST.format(result.member))
-    message, _, hint = result.body.strip().partition("  hint: ")
+    message, hint = split_hint(result.body.strip())
     raise PgctlError(f"{result.member}: {message}", hint=hint)
 
 

@@ -53,7 +53,7 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
 
 
 def steps(hosts: Hosts) -> tuple[str, ...]:
-    return tuple(f"etcd on {name} restarts with version {hosts[name].installed}." for name in waiting(hosts))
+    return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in waiting(hosts))
 
 
 def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:

@@ -62,35 +62,39 @@ def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     steps = (Step.ORDERED, Step.UPGRADING, Step.UPGRADED, Step.DONE)
     reached = steps.index(Step(plan.step)) if plan.step in steps else 0
     lines = (
-        f"{plan.leader} prepares data of PostgreSQL {plan.to} beside its server",
-        f"{plan.leader} is shut down for pg_upgrade: writes wait",
-        f"{plan.leader} starts with PostgreSQL {plan.to}",
-        f"{plan.leader} accepts writes with PostgreSQL {plan.to}",
+        f"{plan.leader} prepares a data directory for PostgreSQL {plan.to}, while its server keeps running.",
+        f"The primary on {plan.leader} is shut down for pg_upgrade. Writes wait.",
+        f"{plan.leader} starts with PostgreSQL {plan.to}.",
+        f"{plan.leader} accepts writes with PostgreSQL {plan.to}.",
     )
     yield lines[reached]
     if plan.step == Step.DONE:
-        yield from (f"{name} streams from it" for name in sorted(follows(cluster)))
+        yield from _describe_standbys(cluster)
 
 
 def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     lines = {
-        Step.ORDERED: f"{plan.leader} keeps all changes for PostgreSQL {plan.to}",
-        Step.PUBLISHED: f"{plan.first} gets PostgreSQL {plan.to}, and {plan.leader} serves",
-        Step.FOLLOWING: f"{plan.first} follows with PostgreSQL {plan.to}: all is compared, then it is promoted",
-        Step.UPGRADED: f"{plan.first} becomes the leader with PostgreSQL {plan.to}",
-        Step.DONE: f"{plan.first} accepts writes with PostgreSQL {plan.to}",
+        Step.ORDERED: f"{plan.leader} publishes all tables, and keeps their changes for PostgreSQL {plan.to}.",
+        Step.PUBLISHED: f"{plan.first} is converted to PostgreSQL {plan.to}, while {plan.leader} keeps serving clients.",
+        Step.FOLLOWING: f"{plan.first} runs PostgreSQL {plan.to}. It is promoted once its rows and schema are compared.",
+        Step.UPGRADED: f"{plan.first} becomes the leader with PostgreSQL {plan.to}.",
+        Step.DONE: f"{plan.first} accepts writes with PostgreSQL {plan.to}.",
     }
     if (lost := upgrade_status.lost_primary(cluster)) is not None:
         yield lost
     elif plan.fault and plan.revocable:
-        yield f"it is rolled back: {plan.fault}"
+        yield f"The upgrade is being given up: {plan.fault}"
     elif plan.step == Step.FOLLOWING and plan.copying:
-        yield f"{plan.first} follows with PostgreSQL {plan.to}, and {', '.join(plan.copying)} copies it"
+        yield f"{plan.first} runs PostgreSQL {plan.to}, and its data are copied to {', '.join(plan.copying)}."
     else:
         yield lines[Step(plan.step)]
     if plan.step == Step.DONE:
         yield from rollback.phases(plan)
-        yield from (f"{name} streams from it" for name in sorted(follows(cluster)))
+        yield from _describe_standbys(cluster)
+
+
+def _describe_standbys(cluster: Cluster) -> list[str]:
+    return [f"{name} streams from {cluster.leader_name}." for name in sorted(follows(cluster))]
 
 
 def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
@@ -167,8 +171,8 @@ def forecast_cancel(cluster: Cluster) -> Forecast:
 def describe_cancellation(cluster: Cluster) -> Iterator[str]:
     """A line for each phase of a cancellation that has been reached."""
     if not cluster.upgrade.open:
-        yield f"{cluster.leader_name} keeps nothing for it any more"
-        yield from (f"{name} streams from it" for name in sorted(follows(cluster)))
+        yield f"{cluster.leader_name} no longer keeps changes for the other version."
+        yield from _describe_standbys(cluster)
 
 
 def conclusion(cluster: Cluster) -> tuple[str, ...]:

@@ -149,7 +149,7 @@ def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
     context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")
-    context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby")
+    context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
     def follows(now: Cluster) -> bool:
         return now.upgrade.to > 0 and now.upgrade.keeper == "" and plan.keeper not in major.missing(now)

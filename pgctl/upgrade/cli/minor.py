@@ -16,7 +16,7 @@ from pgctl.model import forecast, health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
-from pgctl.primitives.units import Instant, show_version
+from pgctl.primitives.units import Instant, show_list, show_version
 from pgctl.upgrade import outdated
 from pgctl.upgrade.cli import agents, read
 from pgctl.upgrade.cli.agents import Agents
@@ -113,8 +113,8 @@ def describe(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
     for member in sorted(cluster.members, key=lambda member: member.name):
         host = installed.hosts.get(member.name)
         if isinstance(host, HostReport) and host.bin_dir:
-            state = "installed, and not running yet" if host.restart_changes else "running"
-            lines.append(f"  {member.name}: PostgreSQL {show_version(host.version)} of {host.bin_dir} {state}")
+            state = "is installed, and not running yet" if host.restart_changes else "is running"
+            lines.append(f"  {member.name}: PostgreSQL {show_version(host.version)} in {host.bin_dir} {state}")
     return (*lines, *agents.describe(installed.agents))
 
 
@@ -122,7 +122,7 @@ def of_plan(cluster: Cluster, wanted: Plan, installed: Installed) -> Forecast:
     """Returns the forecast for --check."""
     found = forecast.of_restart(cluster, wanted.members, {}, moves=True)
     names = [name for name in wanted.names if name in agents.restartable(installed.agents)]
-    more = (f"The agent of {', '.join(names)} restarts with its server, while that is a standby.",) if names else ()
+    more = (f"On {show_list(names)} the agent will restart too, while its server is a standby.",) if names else ()
     return found._replace(action="upgrade", steps=(*found.steps, *more), problems=wanted.blockers)
 
 

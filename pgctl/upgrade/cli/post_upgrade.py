@@ -43,7 +43,7 @@ def run(
                 with connect(name) as session:
                     session.run(settings)
                     session.run("ANALYZE")
-            yield f"the planner has {quality} statistics"
+            yield f"ANALYZE has gathered {quality} statistics for the planner."
     except SqlError as error:
         todo = "Run `vacuumdb --all --analyze-in-stages`" if statistics else "Run ALTER EXTENSION ... UPDATE"
         left_over(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
@@ -54,6 +54,6 @@ def _update_extensions(connect: Callable[[str], Session], name: str) -> Iterator
         for (extension,) in session.run(_OLD_EXTENSIONS).rows:
             try:
                 session.run(f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
-                yield f"the extension {extension} of {name} has its new version"
+                yield f"The extension {extension} in the database {name} was updated."
             except SqlError as error:
-                yield f"the extension {extension} of {name} keeps its version: {error}"
+                yield f"The extension {extension} in the database {name} could not be updated: {error}"

@@ -35,9 +35,9 @@ def promise(cluster: Cluster, former: int, keep: bool) -> str:
 def phases(plan: UpgradePlan) -> Iterator[str]:
     """Yields the state of the rollback, once the new version serves."""
     if plan.keeper and plan.back_step == Step.FOLLOWING:
-        yield f"{plan.keeper} follows with PostgreSQL {plan.former}"
+        yield f"{plan.keeper} keeps PostgreSQL {plan.former}, and receives all changes for a rollback."
     elif plan.keeper and plan.fault:
-        yield f"{plan.keeper} does not follow with PostgreSQL {plan.former}: {plan.fault}"
+        yield f"{plan.keeper} keeps PostgreSQL {plan.former}, but does not receive the changes: {plan.fault}"
 
 
 def with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:

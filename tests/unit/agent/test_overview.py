@@ -152,7 +152,7 @@ def test_what_an_order_would_do(agent: Agent) -> None:
     refused = json.loads(ask(agent, "/switchover?candidate=c")[1])
     assert "c is 20 GB behind" in refused["problems"][0]
     restart = json.loads(ask(agent, "/restart?member=b")[1])
-    assert restart["steps"] == ["b is restarted, and stays the leader."]
+    assert restart["steps"] == ["b will be restarted, and stay the leader."]
     assert json.loads(ask(agent, "/restart?member=x")[1])["problems"] == ["x is no member"]
 
 

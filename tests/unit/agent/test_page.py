@@ -206,7 +206,7 @@ def test_an_order_shows_what_it_would_do_before_it_is_sent(page: Browser, agent:
 @pytest.mark.parametrize(
     ("order", "method", "path", "said"),
     [
-        ("restart", "POST", "/restart", "a is restarted, and streams again."),
+        ("restart", "POST", "/restart", "a will be restarted, and stream again."),
         ("reload", "POST", "/reload", "Sessions continue."),
         ("pause", "POST", "/pause", "no standby takes over"),
         ("resume", "DELETE", "/pause", "at once where that is due"),

@@ -253,7 +253,7 @@ def test_explain_says_why_a_member_says_nothing(prod: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("answer", "told"),
     [
-        ((200, {"data_go_first": None}), "Its present data are deleted when the clone works."),
+        ((200, {"data_go_first": None}), "Its present data will be deleted once the clone works."),
         ((200, {"data_go_first": "the disk is small"}), "deleted BEFORE it is cloned again, because the disk is small."),
         ((501, "an earlier release"), "deleted BEFORE it is cloned again, because its agent does not say"),
     ],
@@ -388,7 +388,7 @@ def test_a_dry_run_says_what_would_be_restarted_or_copied_and_who_would_not_take
     for name in ("a", "b", "c"):
         prod.agent(name).answers["GET", "/explain"] = (200, {"job": None})
     restarted = prod.run("restart", "--dry-run")
-    assert restarted.exit_code == 0 and restarted.stdout.startswith("b is restarted, and streams again.\nc is"), (
+    assert restarted.exit_code == 0 and restarted.stdout.startswith("b will be restarted, and stream again.\nc will"), (
         restarted.stdout
     )
     assert "not known for how long" in restarted.stdout
@@ -467,7 +467,9 @@ def test_forget_refuses_a_member_that_is_there(prod: FakeCluster) -> None:
 def test_pause_goes_to_the_leader(prod: FakeCluster) -> None:
     prod.agent("a").answers["PATCH", "/config"] = (200, {"pause": True})
     result = prod.run("pause")
-    assert result.exit_code == 0 and result.stdout == "prod: paused\n"
+    assert (
+        result.exit_code == 0 and result.stdout == "prod is paused. There is no automatic failover until `pgctl resume`.\n"
+    )
     assert prod.agent("a").changes() == [("PATCH", "/config", {"pause": True})]
     assert not prod.agent("b").changes()
 
@@ -475,7 +477,7 @@ def test_pause_goes_to_the_leader(prod: FakeCluster) -> None:
 def test_already_so_is_done(cluster: FakeCluster) -> None:
     cluster.create({"pause": True})
     result = cluster.run("pause")
-    assert (result.exit_code, result.stdout) == (0, "prod: paused (already so)\n")
+    assert (result.exit_code, result.stdout) == (0, "prod is paused already.\n")
     assert not cluster.agent("a").changes()
 
 
@@ -485,7 +487,7 @@ def test_resume_asks_an_agent_where_the_store_has_lost_the_settings(prod: FakeCl
     prod.member("b", pause=True)
     prod.agent("a").answers["PATCH", "/config"] = (200, {})
     result = prod.run("resume")
-    assert result.exit_code == 0 and result.stdout == "prod: resumed\n", result.output
+    assert result.exit_code == 0 and result.stdout == "prod is resumed. Automatic failover is on again.\n", result.output
     assert prod.agent("a").changes() == [("PATCH", "/config", {"pause": None})]
     for name in ("a", "b", "c"):
         prod.agent(name).close()
@@ -523,7 +525,7 @@ def test_pause_waits_for_all_and_names_the_late(prod: FakeCluster) -> None:
     prod.agent("a").answers["PATCH", "/config"] = take
     result = prod.run("--timeout", "2", "pause", "--wait")
     assert result.exit_code == 3
-    assert "not yet followed by c" in result.stderr
+    assert "these members have not applied that yet: c" in result.stderr
     prod.member("c", pause=True)
     assert prod.run("pause", "--wait").exit_code == 0
 

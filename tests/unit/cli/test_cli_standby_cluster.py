@@ -35,7 +35,7 @@ def test_a_cluster_is_demoted_and_followed_to_its_end(prod: FakeCluster) -> None
     wanted = {"standby_cluster": {**REMOTE, "primary_slot_name": "dr"}}
     assert prod.agent("a").changes() == [("PATCH", "/config", wanted)]
     assert "on timeline 3" in done.stdout
-    assert "demotion of prod: done" in done.stdout
+    assert "The demotion of prod is complete: a is the standby leader after" in done.stdout
 
 
 def test_where_agents_ask_nobody_who_they_are_the_store_is_written(prod: FakeCluster) -> None:
@@ -59,7 +59,7 @@ def test_what_is_so_already_is_no_error(prod: FakeCluster) -> None:
     assert prod.run("promote-cluster", "--force").exit_code == 0
     standby(prod)
     done = prod.run("demote-cluster", "--host", "db1.example", "--port", "5433", "--force")
-    assert done.exit_code == 0 and "already so" in done.stdout
+    assert done.exit_code == 0 and done.stdout == "No demotion of prod is needed: it follows that primary already.\n"
     assert prod.agent("a").changes() == []
 
 

@@ -31,13 +31,15 @@ def resume(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode
 def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> ExitCode:
     cluster = context.read_cluster(name)
     lost = cluster.config is None and any(member.pause for member in cluster.members)  # a DCS that lost the settings
-    if cluster.settings.pause is paused and not lost:
+    already = cluster.settings.pause is paused and not lost
+    if already:
         detail = "already so"
     else:
         action = f"{'pause' if paused else 'resume'} of {cluster.scope}"
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, action)
     late = _wait(context, cluster, paused) if wait else ()
-    return context.print_output(render(cluster.scope, "paused" if paused else "resumed", detail, late))
+    sentence = _describe(cluster.scope, paused=paused, already=already, remark=detail)
+    return context.print_output(render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late))
 
 
 def _wait(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str, ...]:
@@ -55,9 +57,18 @@ def _wait(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str,
     return late(context.read_until(cluster.scope, context.deadline(2 * cluster.settings.loop_wait + 5), followed))
 
 
-def render(scope: str, result: str, detail: str, late: tuple[str, ...]) -> CommandOutput:
-    line = f"{scope}: {result}" + (f" ({detail})" if detail else "")
+def _describe(scope: str, *, paused: bool, already: bool, remark: str) -> str:
+    """Returns the result for people. `remark` says why the command wrote to the DCS itself, if it did."""
+    if already:
+        return f"{scope} is paused already." if paused else f"{scope} is not paused."
+    how = f" ({remark})" if remark else ""
+    if paused:
+        return f"{scope} is paused{how}. There is no automatic failover until `pgctl resume`."
+    return f"{scope} is resumed{how}. Automatic failover is on again."
+
+
+def render(scope: str, line: str, result: str, detail: str, late: tuple[str, ...]) -> CommandOutput:
     value = {"cluster": scope, "result": result, "detail": detail, "late": list(late)}
-    warning = (f"not yet followed by {', '.join(late)}",) if late else ()
+    warning = (f"these members have not applied that yet: {', '.join(late)}",) if late else ()
     table = Table(("Cluster", "Result", "Detail"), ((scope, result, detail),))
     return CommandOutput((line,), table, value, warning, ExitCode.UNKNOWN if late else ExitCode.DONE)

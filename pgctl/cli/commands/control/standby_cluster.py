@@ -96,7 +96,7 @@ def run(context: CommandContext, name: str | None, change: RoleChange, force: bo
         return context.print_output(render(now, change, "unknown", detail, ExitCode.UNKNOWN))
     if promotes:
         other_site.remote().finish(context, now)
-    detail = f"{now.leader_name} is {change.leader_title} after {seconds}"
+    detail = f"{now.leader_name} is the {change.leader_title} after {seconds}"
     return context.print_output(render(now, change, "done", f"{detail}, {remark}" if remark else detail))
 
 
@@ -175,7 +175,8 @@ def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str | Non
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
-    line = f"{change.action} of {cluster.scope}: {result}" + (f", {detail}" if detail else "")
+    present_role = "it is not a standby cluster" if change.section is None else "it follows that primary already"
+    line = formats.describe_change(f"{change.action} of {cluster.scope}", result, detail or present_role)
     value = {
         "cluster": cluster.scope,
         "action": change.action,

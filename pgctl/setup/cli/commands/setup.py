@@ -14,6 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
 from pgctl.model import health
+from pgctl.model.cluster import Cluster
 from pgctl.setup import configuration, defaults, host, placement, plan
 from pgctl.setup.cli import applications, first_host, hosts, proxies
 from pgctl.setup.cli.origin import Origin
@@ -137,25 +138,35 @@ def setup(
     applications.admit(context, cluster, database, networks)
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
-        to = dsn.destination(cluster)._replace(database=database, username=database, password=password or "")
-        known = "" if password else ", with the password that it has already"
-        context.print_message(f"\nThe application {database} connects by this{known}:\n")
-        context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
-        lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
-        others = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
-        context.print_message(f"\n{lasts} This prints it without the password. Other drivers need their own: {others}.\n")
-        context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
-    if len(health.with_silent(cluster)) > _MORE_HOSTS:
-        return
+        _print_connection_string(context, cluster, database, password)
+    if len(health.with_silent(cluster)) <= _MORE_HOSTS:
+        _invite_next_hosts(context, cluster, has_site=site is not None)
+
+
+def _print_connection_string(context: CommandContext, cluster: Cluster, database: str, password: str | None) -> None:
+    """Prints how the application of that database connects. There is no password if its role existed already."""
+    to = dsn.destination(cluster)._replace(database=database, username=database, password=password or "")
+    known = "" if password else ", with the password that it has already"
+    context.print_message(f"\nThe application {database} connects with this string{known}:\n")
+    context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
+    lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
+    others = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
+    context.print_message(f"\n{lasts} This command prints it again, without the password:\n")
+    context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
+    context.print_message(f"\nFor another driver, give its name to --for: {others}.")
+
+
+def _invite_next_hosts(context: CommandContext, cluster: Cluster, *, has_site: bool) -> None:
+    """Makes a token for each of the next hosts, and prints the commands by which they join."""
     if cluster.settings.synchronous:
         context.print_message(
             "\nReplication is synchronous: commits will wait for a standby, so that a failover loses none."
         )
     serves = "accepts writes" if cluster.settings.standby_cluster is None else "follows its source, and accepts no writes"
-    context.print_message(f"\nThe cluster {serves}. On the next two hosts, a line on each, within an hour:\n")
+    context.print_message(f"\nThe cluster {serves}. Within an hour, run one of these lines on each of the next two hosts:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
-    if site is not None:
+    if has_site:
         context.print_message("\nAdd --site NAME to each line, with the site of that host.")
 
 

@@ -66,7 +66,7 @@ def test_a_standby_that_cannot_reconnect_after_an_update_is_restarted_and_not_cl
 def test_an_agent_restarts_after_its_server_has_shown_that_the_binaries_start(prod: FakeCluster) -> None:
     installed(prod, "c")
     done = updated(prod, "b", "c")
-    assert "The agent of b, c restarts" in prod.run("upgrade", "--check").stdout and not done
+    assert "On b and c the agent will restart too" in prod.run("upgrade", "--check").stdout and not done
     result = prod.run("upgrade", "--force")
     assert result.exit_code == 0 and done == ["b", "c"] and restarts(prod) == ["c"], result.output
     assert "runs the installed release" in result.stdout
@@ -76,8 +76,8 @@ def test_an_agent_restarts_after_its_server_has_shown_that_the_binaries_start(pr
 def test_the_leaders_agent_is_the_last_after_one_switchover(prod: FakeCluster) -> None:
     installed(prod)
     updated(prod, "a", "b", "c")
-    steps = [line.split()[:2] for line in prod.run("upgrade", "--check").stdout.splitlines()]
-    assert [step for step in steps if step[1:] in (["is"], ["hands"])][:3] == [["b", "is"], ["c", "is"], ["a", "hands"]]
+    steps = [line.split()[:3] for line in prod.run("upgrade", "--check").stdout.splitlines()]
+    assert [" ".join(step) for step in steps if step[1:2] == ["will"]][:3] == ["b will be", "c will be", "a will hand"]
 
 
 def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod: FakeCluster) -> None:

@@ -88,7 +88,8 @@ def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes:
 
 def test_nobody_waits_for_the_former_version_to_stream() -> None:
     cluster = led_by("b")
-    assert major.missing(cluster) == {"c"} and "a follows with PostgreSQL 15" in major.describe(KEPT, cluster)
+    assert major.missing(cluster) == {"c"}
+    assert "a keeps PostgreSQL 15, and receives all changes for a rollback." in major.describe(KEPT, cluster)
     assert major.missing(led_by("b", KEPT._replace(back_step=""))) == {"a", "c"}
     assert major.missing(led_by("b", KEPT._replace(back_step=Step.GIVEN_UP))) == {"a", "c"}
 

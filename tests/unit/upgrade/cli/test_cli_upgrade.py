@@ -280,8 +280,8 @@ def test_only_servers_that_run_an_old_program_restart(prod: FakeCluster) -> None
     assert "Nothing to do" in prod.run("upgrade").stdout and prod.run("upgrade", "--check").exit_code == 0
     installed(prod, "b")
     tried = prod.run("upgrade", "--check")
-    assert tried.exit_code == 0 and "b is restarted, and streams again." in tried.stdout
-    assert "b: PostgreSQL 15.15 of /pg/15/bin installed, and not running yet" in tried.stdout
+    assert tried.exit_code == 0 and "b will be restarted, and stream again." in tried.stdout
+    assert "b: PostgreSQL 15.15 in /pg/15/bin is installed, and not running yet" in tried.stdout
     assert prod.run("upgrade").exit_code == 2 and restarts(prod) == [], "nobody was there to be asked"
     done = prod.run("upgrade", "--force")
     assert done.exit_code == 0 and "restarted, and streams again" in done.stdout, done.output
@@ -290,8 +290,8 @@ def test_only_servers_that_run_an_old_program_restart(prod: FakeCluster) -> None
 
 def test_the_leader_is_the_last_and_hands_over_the_leader_lock(prod: FakeCluster) -> None:
     installed(prod, "a", "b", "c")
-    steps = [line.split()[:2] for line in prod.run("upgrade", "--check").stdout.splitlines()]
-    assert steps[3:6] == [["b", "is"], ["c", "is"], ["a", "hands"]]
+    steps = [" ".join(line.split()[:3]) for line in prod.run("upgrade", "--check").stdout.splitlines()]
+    assert steps[3:6] == ["b will be", "c will be", "a will hand"]
 
 
 def test_a_server_that_keeps_its_program_ends_the_upgrade(prod: FakeCluster) -> None:
@@ -363,7 +363,7 @@ def test_etcd_restarts_after_the_servers_and_its_leader_last(prod: FakeCluster) 
     assert tried.exit_code == 0 and not done and restarts(prod) == []
     assert "a: etcd 3.5.16 installed, 3.4.23 running" in tried.stdout
     assert "w: an older etcd, and no agent" in tried.stdout, "a witness"
-    assert tried.stdout.index("b is restarted") < tried.stdout.index("etcd on b restarts") < tried.stdout.index("etcd on a")
+    assert tried.stdout.index("b will be") < tried.stdout.index("etcd on b will restart") < tried.stdout.index("etcd on a")
     upgraded = prod.run("upgrade", "--force")
     assert upgraded.exit_code == 0 and restarts(prod) == ["b"] and done == ["b", "c", "a"], upgraded.output
     assert "etcd on a was restarted, and runs version 3.5.16 now." in upgraded.stdout
@@ -465,10 +465,10 @@ def test_what_stands_in_the_way_of_a_live_upgrade_is_named_and_its_steps_are_tol
     assert len(major.forecast_live(state(), faulty, checks.obstacles(faulty)).problems) == 1
     plan = UpgradePlan(17, LIVE, Step.PUBLISHED, "a", first="b")
     found = state(member("a", "primary", 1), member("b", "replica", 1))._replace(upgrade=plan)
-    assert list(major.describe(plan, found)) == ["b gets PostgreSQL 17, and a serves"]
-    assert list(major.describe(plan._replace(fault="it broke"), found)) == ["it is rolled back: it broke"]
+    assert list(major.describe(plan, found)) == ["b is converted to PostgreSQL 17, while a keeps serving clients."]
+    assert list(major.describe(plan._replace(fault="it broke"), found)) == ["The upgrade is being given up: it broke"]
     copied = plan._replace(step=Step.FOLLOWING, copies=("c", "d"), copied=("c",))
-    assert list(major.describe(copied, found)) == ["b follows with PostgreSQL 17, and d copies it"]
+    assert list(major.describe(copied, found)) == ["b runs PostgreSQL 17, and its data are copied to d."]
 
 
 def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
@@ -549,6 +549,6 @@ def test_only_a_standby_on_the_new_timeline_counts_as_back() -> None:
     leader = member("a", "primary", 3)
     stale, back = member("b", "replica", 2, "streaming"), member("c", "replica", 3, "streaming")
     found = state(leader, stale, back)
-    assert list(major.describe(found.upgrade, found)) == ["a accepts writes with PostgreSQL 17", "c streams from it"]
+    assert list(major.describe(found.upgrade, found)) == ["a accepts writes with PostgreSQL 17.", "c streams from a."]
     under_way = state(leader, stale, step=Step.UPGRADING)
-    assert "writes wait" in next(major.describe(under_way.upgrade, under_way))
+    assert "Writes wait" in next(major.describe(under_way.upgrade, under_way))
