@@ -61,7 +61,7 @@ _SERVER_VARIABLES = ("listen", "connect_address", "proxy_address", "data_dir", "
 
 TABLE: tuple[ConfigKey, ...] = (
     *(ConfigKey(name, "text", name.upper()) for name in ("scope", "namespace", "name", "site")),
-    ConfigKey("thread_pool_size", "number", "THREAD_POOL_SIZE", "size of a thread pool that does not exist here"),
+    ConfigKey("thread_pool_size", "number", "THREAD_POOL_SIZE", "pgctl has no such thread pool"),
     ConfigKey("thread_stack_size", "text", "THREAD_STACK_SIZE", "stack size of threads"),
     *_keys(
         "log",
@@ -71,7 +71,7 @@ TABLE: tuple[ConfigKey, ...] = (
         number="file_num file_size",
         boolean="deduplicate_heartbeat_logs",
     ),
-    ConfigKey("log.max_queue_size", "number", "LOG_MAX_QUEUE_SIZE", "length of a queue that does not exist here"),
+    ConfigKey("log.max_queue_size", "number", "LOG_MAX_QUEUE_SIZE", "pgctl has no such queue"),
     *_keys(
         "restapi",
         text="listen connect_address certfile keyfile cafile ciphers verify_client server_tokens",
@@ -84,7 +84,7 @@ TABLE: tuple[ConfigKey, ...] = (
     *_keys("restapi.authentication", "RESTAPI_", **_ACCOUNT),
     *_keys("restapi.operator", **_ACCOUNT),
     *_keys("restapi.reader", **_ACCOUNT),
-    ConfigKey("restapi.thread_pool_size", "number", ignored="size of a thread pool that does not exist here"),
+    ConfigKey("restapi.thread_pool_size", "number", ignored="pgctl has no such thread pool"),
     *_keys("ctl", boolean="insecure", text="cacert verify certfile keyfile", secret="keyfile_password"),
     *_keys("ctl.authentication", "CTL_", **_ACCOUNT),
     *_keys("etcd", **_ETCD),

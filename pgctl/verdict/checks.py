@@ -112,7 +112,7 @@ def _etcd_members(reading: Reading) -> Iterator[Fact]:
 
 
 def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
-    """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
+    """Checks that etcd can keep a quorum. Another check warns of a cluster with only one member."""
     have = {vote.name for vote in reading.votes}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
     print_line = "run `pgctl token new` here, and the line that it prints on"
@@ -122,6 +122,9 @@ def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
         evidence = "a quorum is more than half of the members, so both have to answer"
         where = others[0] if others else "a third host. A small one is enough, if you add --witness"
         yield Fact("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
+
+
+def _etcd_size(reading: Reading) -> Iterator[Fact]:
     if largest(reading.votes) > _MUCH_ETCD:
         evidence = (
             f"its database has {show_bytes(largest(reading.votes))}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
@@ -171,6 +174,7 @@ CHECKS = (
           members.replay, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
+    Check("vote", _WARNING, "A full etcd refuses writes, and then no standby can be promoted.", _etcd_size, _RISK),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
     Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK),
     Check("disk", _WARNING, "Once it is full, the server cannot write there.", soundness.volumes, _RISK),

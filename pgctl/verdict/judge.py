@@ -252,7 +252,7 @@ def _why_not_serving(primary: PeerStatus) -> str | None:
     """Returns why a running primary commits nothing, if its own agent has noticed that."""
     reported = own_fields(primary)
     if primary.probe_failure:
-        return f"{primary.name} runs and does not serve: {json_values.fields(reported.get('probe')).get('why')}"
+        return f"{primary.name} runs but does not serve clients: {json_values.fields(reported.get('probe')).get('why')}"
     wraparound = json_values.record(Wraparound, reported.get("wraparound"))
     return f"{primary.name} refuses writes to prevent {wraparound.ids} wraparound" if wraparound.stopped else None
 

@@ -25,7 +25,7 @@ def probes(reading: Reading) -> Iterator[Fact]:
         probe = json_values.fields(own_fields(answer).get("probe"))
         if answer.probe_failure:
             yield Fact(
-                f"{answer.name} runs and does not serve",
+                f"{answer.name} runs but does not serve clients",
                 f"for {show_seconds(json_values.seconds(probe.get('for_s')) or 0)}: {json_values.text(probe.get('why'))}",
                 _FIXES.get(answer.probe_failure, reading.command("explain", answer.name)),
                 answer.name,

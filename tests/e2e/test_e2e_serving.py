@@ -113,7 +113,7 @@ def test_nothing_is_done_where_sessions_fail_on_every_member(build) -> None:
         cluster.wait("the leader gives up", lambda: f"new sessions also fail on {second}" in cluster.log(first))
         wait_reported(cluster, first, "every new session fails")
         assert answer(cluster, second, "/replica") == 503
-        assert f"{first} runs and does not serve" in cluster.pgctl("doctor").stdout
+        assert f"{first} runs but does not serve clients" in cluster.pgctl("doctor").stdout
         session.cursor().execute("ALTER ROLE ALL RESET session_preload_libraries")
     cluster.wait("all is well", lambda: cluster.pgctl("list", "--check").returncode == 0)
     assert answer(cluster, first, "/primary") == 200

@@ -196,7 +196,7 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
             {"ttl": 20},
             "ttl: has no effect in a member's own file: use pgctl edit-config or, for a new cluster, bootstrap.dcs",
         ),
-        ({"log.max_queue_size": 5}, "log.max_queue_size: has no effect: length of a queue that does not exist here"),
+        ({"log.max_queue_size": 5}, "log.max_queue_size: has no effect: pgctl has no such queue"),
         ({"bootstrap.dcs.loop_wiat": 5}, 'bootstrap.dcs: unknown key "loop_wiat" (did you mean "loop_wait"?)'),
         ({"postgresql.use_slots": False}, "postgresql.use_slots: has no effect here: it is set in the cluster's settings"),
         (

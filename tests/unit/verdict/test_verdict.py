@@ -69,7 +69,7 @@ def test_failing_archiving_and_paused_replay_degrade():
 @pytest.mark.parametrize(
     ("own", "why"),
     [
-        ({"probe": {"failure": "disk", "why": "its disk hangs"}}, "a runs and does not serve: its disk hangs"),
+        ({"probe": {"failure": "disk", "why": "its disk hangs"}}, "a runs but does not serve clients: its disk hangs"),
         ({"wraparound": {"xid_age": 2**31 - 9, "stopped": True}}, "a refuses writes to prevent transaction ID wraparound"),
     ],
 )
