@@ -43,6 +43,7 @@ from pgctl.ha.types.effects import (
     ReadCluster,
     ReadJobOwnership,
     ReadLeaderLease,
+    ReadLeaderSyncNames,
     ReadLeaseDeadline,
     ReadServer,
     ReadUpstreamHistory,
@@ -109,7 +110,7 @@ _REMOVAL = "the removal of replaced data"
 _LANES: Mapping[type[Request[Any]], str] = {
     KillServer: _KILL,  # it has a lane of its own, because the others may hang on the server's disk
     **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
-    **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadActivity), _QUESTIONS),
+    **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadLeaderSyncNames, ReadActivity), _QUESTIONS),
 }
 """This maps a request to its lane. A request that is not listed goes to the DCS."""
 
@@ -210,7 +211,7 @@ class Driver:
         """Returns the answer to a request that timed out, or that failed on the local server."""
         timed_out = isinstance(error, StillRunning)
         match request:
-            case ReadUpstreamHistory() | ReadLeaderLease():
+            case ReadUpstreamHistory() | ReadLeaderLease() | ReadLeaderSyncNames():
                 return None
             case FindMissingWal():
                 return ""
@@ -252,6 +253,8 @@ class Driver:
                 return services.server.upstream_history(upstream, self._budget(2.0), replayed=replayed)
             case FindMissingWal(leader, lsn):
                 return services.server.missing_wal(leader, lsn, self._budget(2.0))
+            case ReadLeaderSyncNames(leader):
+                return services.server.sync_names_of(leader, self._budget(2.0))
             case ReadActivity():
                 return services.server.activity(self._budget(1.0))
             case KeepLogicalSlots(plan):

@@ -8,7 +8,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, early_loss, readings, update_memory
+from pgctl.ha import decide, early_loss, irreversible, readings, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
@@ -114,6 +114,9 @@ def _ask_further_questions(view: View) -> _Reading:
         view = replace(view, upstream_history=(yield question), upstream_history_read=True)
     if (question := readings.missing_wal(view)) is not None:
         view = replace(view, missing_wal=(yield question))
+    if (question := readings.leader_sync_names(view)) is not None:
+        sync_names = yield question
+        view = replace(view, may_join_sync=irreversible.may_name(sync_names, view.me))
     if (question := readings.activity(view)) is not None:
         view = replace(view, activity=(yield question))
     return view

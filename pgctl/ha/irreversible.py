@@ -13,6 +13,8 @@ instead. These conditions ensure that:
   withdraw that promise, and by doing so it also proves that it is alive.
 * There is one exception. In strict mode, a leader without another standby never withdraws the promise, and commits wait for
   this member. Then the new data must come from the leader itself, so that it has all WAL that this member has confirmed.
+* The leader must not be about to list the member. It first puts a standby into synchronous_standby_names, and lists it
+  three cycles later at the earliest. So a streaming standby reads that parameter after `/sync`, and must not find its name.
 * The leader must answer. A job that copies from the leader asks it before it touches anything. If the job has another
   source, the leader must have answered in this cycle.
 * The data that a clone has replaced is kept until the clone has as much WAL as that data had.
@@ -32,6 +34,7 @@ from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.model import timeline as timelines
 from pgctl.model.server import ReplacedData, WalEnd
 from pgctl.model.server_config import SlotPlan
+from pgctl.model.sync import cut, parse_sync_names
 from pgctl.primitives.units import Instant
 
 _BASE_BACKUP = ("basebackup",)
@@ -88,10 +91,17 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
         is_never_released = sync_release.irreplaceable(view.cluster, view.me)
         if not (is_never_released and keeps_confirmed_wal):
             return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
+    if view.may_join_sync:
+        return f"{leader} may be making it a synchronous standby"
     leader_has_answered = view.upstream_history is not None
     if not copies_from_leader and not leader_has_answered:
         return f"{leader} does not answer, so no other member is known to have its commits"
     return None
+
+
+def may_name(sync_names: str | None, member: str) -> bool:
+    """Returns whether this value of synchronous_standby_names has that member, or is unknown."""
+    return sync_names is None or cut(member).lower() in {name.lower() for name in parse_sync_names(sync_names).names}
 
 
 def _listed_in_sync(view: ReadView) -> bool:

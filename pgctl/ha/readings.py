@@ -14,7 +14,7 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.sync import host_loss
-from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadUpstreamHistory
+from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadLeaderSyncNames, ReadUpstreamHistory
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
@@ -130,6 +130,15 @@ def _recovers_as_standby(view: ReadView) -> bool:
     control, leader = view.server.control, view.cluster.leader_member
     copied = control is not None and leader is not None and control.last_timeline == leader.timeline
     return view.server.phase is Phase.STARTING and (copied or not divergence.was_primary(control))
+
+
+def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
+    """Asked by a streaming standby that is to be reinitialized, as the leader may be about to list it in `/sync`."""
+    if not was_read(view) or not view.settings.synchronous or not job_facts.reinit_requested(view):
+        return None
+    streams_unlisted = view.server.replication_state == "streaming" and not view.cluster.sync.lists(view.me)
+    leader = upstreams.leader_upstream(view) if streams_unlisted and view.another_leads else None
+    return None if leader is None else ReadLeaderSyncNames(leader)
 
 
 def activity(view: View) -> ReadActivity | None:

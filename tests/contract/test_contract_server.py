@@ -157,6 +157,13 @@ def test_a_server_of_another_cluster_tells_nothing_of_ours_and_is_not_copied(tmp
         stop_fast(beta)
 
 
+def test_a_standby_reads_which_standbys_its_primary_waits_for(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    assert beta.server.sync_names_of(alpha.upstream(), SOON) == ""
+    alpha.server.write_conf(replace(alpha.primary_conf(), sync_names='"beta"'), reload=True)
+    wait_for(lambda: beta.server.sync_names_of(alpha.upstream(), SOON) == '"beta"', what="the new names")
+
+
 def test_a_planned_change_and_the_way_back(pair: tuple[Member, Member]) -> None:
     """The old primary, stopped cleanly, needs no rewind and follows the new one's timeline."""
     alpha, beta = pair

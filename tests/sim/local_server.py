@@ -149,6 +149,13 @@ class LocalServer:
         self._step(budget)
         return "000000010000000000000002" if self.node.server.incomplete else ""
 
+    def sync_names_of(self, upstream: Upstream, budget: float) -> str:
+        self._step(budget)
+        other = self._reached(upstream)
+        if other is None or other.phase not in UP:
+            raise ServerError("the upstream does not answer")
+        return other.names_text
+
     def activity(self, budget: float) -> str:
         self._step(budget)
         return ""

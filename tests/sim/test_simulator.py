@@ -112,6 +112,22 @@ def test_voters_and_names_stay_nested_while_a_nofailover_standby_leaves_the_quor
 
 
 @pytest.mark.sim
+def test_a_standby_keeps_its_data_while_the_leader_makes_it_synchronous() -> None:
+    """The request to reinitialize it arrives when the leader has changed its names, and is about to write `/sync`."""
+    acts = (
+        Act(49.2504870928115, "cut store", "b", 40.3),
+        Act(49.94743684536104, "pause", "c", 40.1),
+        Act(53.66450919700095, "reinitialize", "a", 15.3),
+    )
+    sites = (("a", "north"), ("b", "east"), ("c", "west"))
+    tags = (("a", "failover_priority", 2),)
+    plan = Plan(5.0, "", acts, Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), tags=tags, asks_status=True, sites=sites)
+    outcome = run(1231085, plan)
+    assert any("reinitialize done" in line for line in outcome.story)
+    assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.sim
 def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> None:
     acts = (Act(5.0, "pause", "a", 20.0), Act(10.0, "kill agent", LEADER, 0.3), Act(10.5, "promote cluster", "a", 5.0))
     outcome = run(1, Plan(5.0, "", acts, Mode.STANDBY))

@@ -111,6 +111,12 @@ class FindMissingWal(Request[str]):
     """The standby's position; 0 if unknown, as it is starting."""
 
 
+class ReadLeaderSyncNames(Request[str | None]):
+    """The value of synchronous_standby_names on the leader's server; None if that does not answer."""
+
+    leader: Upstream
+
+
 class ReadActivity(Request[str]):
     """What runs on this primary that its stop would interrupt: a backup, or a long transaction; empty if nothing does."""
 

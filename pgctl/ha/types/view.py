@@ -168,6 +168,8 @@ class View:
     upstream_history_read: bool = False
     missing_wal: str = ""
     """A segment that this standby waits for, and that no longer exists anywhere."""
+    may_join_sync: bool = False
+    """The leader's commits wait for this standby, or may do so, although `/sync` does not list it yet."""
     activity: str | None = None
     """What a stop of this primary would interrupt; empty: nothing; None: unknown."""
     job: JobState | None = None

@@ -147,6 +147,12 @@ class Server:
         """The segment with `lsn`, if this standby waits for it and neither archive nor leader has it. Raises ServerError."""
         return missing_wal.find(self.configured(), leader, lsn, self._instance.after(budget))
 
+    def sync_names_of(self, upstream: Upstream, budget: Seconds) -> str:
+        """Returns the value of synchronous_standby_names on another server. Raises ServerError."""
+        deadline = self._instance.after(budget)
+        with connection.remote_replication(self.configured(), upstream, deadline) as conn:
+            return str(conn.row("SHOW synchronous_standby_names", None, deadline)[0])
+
     # --- small changes: cycle thread, or within a job -------------------------------------------------------------------
 
     def set_dynamic_section(self, document: Mapping[str, object]) -> None:

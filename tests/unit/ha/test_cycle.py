@@ -4,6 +4,7 @@ from contextlib import suppress
 
 import pytest
 
+from pgctl.ha import irreversible
 from pgctl.ha.cycle import cycle
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.rules.tables import CORE
@@ -50,3 +51,8 @@ def test_the_members_are_asked_by_what_a_read_that_hung_has_left_of_the_lease(re
         while not isinstance(requests[-1], AskMembers):
             requests.append(steps.send(answers.get(type(requests[-1]), APPLIED)))
     assert isinstance(requests[-1], AskMembers) is asks
+
+
+@pytest.mark.parametrize(("names", "named"), [('2 ("A","b")', True), ("b", False), ("*", False), ("", False), (None, True)])
+def test_a_standby_counts_as_named_by_a_leader_that_does_not_answer(names, named) -> None:
+    assert irreversible.may_name(names, "a") is named
