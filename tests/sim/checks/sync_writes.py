@@ -72,7 +72,9 @@ def voters_in_order(record: Record) -> Seen:
             continue
         if record.sites and spare >= before:
             continue
-        early = sorted(gone & frozenset(state.of(leader).names))
+        awaited = state.of(leader)
+        all_confirm = len(awaited.names) <= awaited.count
+        early = [] if all_confirm else sorted(gone & frozenset(awaited.names))
         yield f"at {event.at:.3f} /sync lets {', '.join(early)} go, for whom {leader} waits" if early else HELD
 
 
