@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from pgctl.cli.output import formats, messages
@@ -228,11 +228,14 @@ class CommandContext:
                 return cluster
             self.wait_for_change(cluster, self.time_left(deadline, longest))
 
-    def wait_for_change(self, cluster: Cluster, longest: float) -> bool:
-        """Waits at most `longest` seconds for a change since `cluster` was read. Returns whether there was one."""
+    def wait_for_change(self, cluster: Cluster, longest: float, *, key: str | None = None) -> bool:
+        """Waits at most `longest` seconds for a change since `cluster` was read. Returns whether there was one.
+
+        With `key`, a change that is known to concern only other keys does not count.
+        """
         store = self.store(cluster.scope)
         try:
-            store.watch(store.revision, _end_watch, budget=Seconds(longest))
+            store.watch(store.revision, partial(_end_watch, key), budget=Seconds(longest))
         except _StoreChanged:
             return True
         except StoreUnreachable:
@@ -311,5 +314,7 @@ def local_user() -> str:
     return f"{user}@{socket.gethostname()}"
 
 
-def _end_watch(_: frozenset[str]) -> None:
-    raise _StoreChanged
+def _end_watch(awaited: str | None, changed: frozenset[str]) -> None:
+    """Ends a watch, unless only other keys than the awaited one have changed. The empty set stands for any key."""
+    if awaited is None or awaited in changed or not changed:
+        raise _StoreChanged

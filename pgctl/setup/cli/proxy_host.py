@@ -12,6 +12,7 @@ from functools import lru_cache
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
+from pgctl.dcs import keys
 from pgctl.dcs.store import Applied
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
@@ -122,7 +123,9 @@ def follow(context: CommandContext) -> None:
                 with may_be_root:
                     _apply(context, cluster, text)
             applied, problem = inputs, ""
-            context.wait_for_change(cluster, _POLL_INTERVAL)
+            # A switchover changes many other keys, and the processor is needed elsewhere then.
+            has_entered = identity(text)[0] in stored(cluster).hosts
+            context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if has_entered else None)
         except PgctlError as error:
             if error.message != problem:
                 context.warn(error.with_hint)

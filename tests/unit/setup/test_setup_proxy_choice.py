@@ -1,5 +1,6 @@
 """One choice of proxies for all hosts: the options, the members' answers, and how an agent wakes its host's follower."""
 
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -98,3 +99,13 @@ def test_the_agent_wakes_the_follower_unless_its_host_is_an_exception(config, re
         Path(standing.removed_file(layout)).touch()
     agent.wake_follower(SimpleNamespace(config=config), layout, wanted)
     assert (wanted.exists(), standing.is_removed(layout)) == (wakes, stays_removed)
+
+
+def test_the_follower_is_woken_by_the_settings_and_not_by_a_switchover(tmp_path):
+    with closing(FakeCluster(tmp_path)) as prod, closing(CommandContext()) as context:
+        prod.create()
+        context.options = GlobalOptions(config_file=str(prod.config))
+        for changed, woken in (("failover", False), ("config", True)):
+            cluster = context.read_cluster(journal=False)
+            prod.put(changed, {"candidate": "b"})
+            assert context.wait_for_change(cluster, 0.3, key="config") is woken
