@@ -22,6 +22,7 @@ from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import bootstrap
 from pgctl.postgresql.process import postmaster as postmasters
@@ -92,8 +93,10 @@ class TriedServer(Server):
             place = Path(tempfile.mkdtemp(prefix="initdb-"))
             atexit.register(shutil.rmtree, place, ignore_errors=True)
             superuser = instance.section.superuser
-            cheap = superuser._replace(password=superuser.password and _secret_of_one_round(superuser.password))
-            maker = replace(instance, section=replace(instance.section, superuser=cheap))
+            # Before version 14, initdb reads only 99 characters of a password, and a secret is longer.
+            if superuser.password and programs.version_of(instance, soon()) >= 140000:
+                superuser = superuser._replace(password=_secret_of_one_round(superuser.password))
+            maker = replace(instance, section=replace(instance.section, superuser=superuser))
             bootstrap.create_data(maker.at(place / "data"), section)
             _INITIALIZED[given] = place / "data"
         subprocess.run(["cp", "-a", "--sparse=always", "-T", _INITIALIZED[given], instance.data_dir], check=True)
