@@ -25,6 +25,7 @@ from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import server_log
 from pgctl.postgresql.sql import queries
+from pgctl.postgresql.version import DECODING_ON_DEMAND
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
@@ -603,9 +604,13 @@ def test_a_server_keeps_what_its_slots_need(alpha: Member) -> None:
         alpha.sql(f"SELECT pg_create_physical_replication_slot('s{number}')")
     lowered = {**DYNAMIC, "parameters": {"max_replication_slots": 4}}
     alpha.server.restart(alpha.primary_conf(postgresql=lowered), deadline=soon())
-    assert alpha.sql("SELECT current_setting('wal_level'), current_setting('max_replication_slots')") == [("logical", "5")]
     told = {each.name: each.reason for each in alpha.look().rejected_parameters}
-    assert told["wal_level"] == "the logical slot feed needs more; drop it first"
+    if alpha.sql(f"SELECT current_setting('server_version_num')::int / 10000 < {DECODING_ON_DEMAND}") == [(True,)]:
+        assert alpha.sql("SHOW wal_level") == [("logical",)]
+        assert told["wal_level"] == "the logical slot feed needs more; drop it first"
+    else:  # the slot raises the level by itself
+        assert alpha.sql("SHOW effective_wal_level") == [("logical",)] and "wal_level" not in told
+    assert alpha.sql("SHOW max_replication_slots") == [("5",)]
     alpha.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
     alpha.server.restart(alpha.primary_conf(postgresql=lowered), deadline=soon())
     assert alpha.sql("SHOW wal_level") == [("replica",)]
