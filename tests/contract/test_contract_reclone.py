@@ -8,6 +8,7 @@ import pytest
 
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Replacement
+from pgctl.postgresql.operations import clone
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import member, soon, stop_fast
@@ -66,6 +67,7 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
 
     alpha.sql("TRUNCATE public.t")
     alpha.sql("CHECKPOINT")
+    clone.read_to_end(beta.server.configured(conf), alpha.upstream())
     stop_fast(beta)
     beta.server.clone(alpha.upstream(), conf, replacing=REQUESTED)
     beta.server.start(conf, deadline=soon())

@@ -186,12 +186,16 @@ def read_to_end(instance: Instance, source: Upstream) -> None:
         command = ["pg_basebackup", "--target=blackhole", "--wal-method=none", "--checkpoint=fast", "--no-manifest"]
     else:  # this pg_basebackup cannot discard a backup that has tablespaces
         command = ["psql", "--no-psqlrc", f"--output={os.devnull}", "--command=BASE_BACKUP FAST NOWAIT"]
+        # psql takes the rows that follow the files for a failure, without a message. So its exit status is that of a
+        # second command, which shows that the connection has lasted, and only a message shows that the backup has failed.
+        command += ["--command=IDENTIFY_SYSTEM"]
         keywords |= {"replication": "true"}
     instance.progress(f"checking that {source.name} can be read to its end")
     with login.files_for([(source.host, source.port)], role) as environment:
         command += ["--no-password", f"--dbname={conninfo.text(keywords)}"]
         done = instance.run(command, None, variables=environment, cancelled=instance.cancelled)
-    if not done.ok:
+    psql_has_complained = major < _BACKUP_TARGET and any(map(str.strip, done.lines))
+    if not done.ok or psql_has_complained:
         raise ServerError(f'"{source.name}" cannot be read to its end', detail=done.tail, hint=_hint(done.tail))
 
 
