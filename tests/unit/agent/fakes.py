@@ -287,6 +287,9 @@ class FakeServer(Server):
     def missing_wal(self, leader, lsn, budget):
         return ""
 
+    def sync_names_of(self, upstream, budget):
+        return ""
+
     def activity(self, budget):
         return ""
 
