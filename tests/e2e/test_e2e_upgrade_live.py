@@ -191,7 +191,7 @@ def test_somebody_can_take_over_at_every_moment(ready: Cluster, to: int) -> None
         assert command.returncode == 0, said + ready.last_words(60)
         writer.wait_more(5)
     note(f"live upgrade, a standby after {took:.1f} s", writer)
-    assert writer.lost() == () and f"{second} copies it" in said, said
+    assert writer.lost() == () and f"its data are copied to {second}." in said, said
     assert "change over done" in ready.log(second) and copies(ready, second) == before[second]
     kept = {name for name in ready.names if list(Path(ready.plan.path(name)).glob("data.*-*"))}
     named, removed = ready.pgctl("upgrade", "--finish", "--dry-run"), ready.pgctl("upgrade", "--finish")

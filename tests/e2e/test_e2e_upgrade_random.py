@@ -168,8 +168,10 @@ def settled(cluster: Cluster) -> bool:
     now = cluster.read()
     if now is None or now.upgrade.open or not health.complete(now, set(cluster.names) - {now.upgrade.keeper}):
         return False
+    if now.upgrade.keeper:  # any other leader is about to give the rollback up
+        return now.leader_name == now.upgrade.first
     with suppress(psycopg2.Error):
-        return now.upgrade.keeper != "" or not left_over(cluster)
+        return not left_over(cluster)
     return False
 
 
