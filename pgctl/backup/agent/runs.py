@@ -21,8 +21,6 @@ from pgctl.primitives.units import show_seconds, show_span
 
 log = logging.getLogger(__name__)
 
-_PERCENT_EVERY = 1.0
-
 
 class Runs:
     """Runs what is due, one at a time. So a run that the document names as this member's at a tick was cut short.
@@ -203,7 +201,7 @@ class _Watch:
         self.instance = replace(handle.runner.server.configured(), progress=self._publish, cancelled=self._cancelled)
 
     def _publish(self, text: str) -> None:
-        if text == self._shown or (text.endswith("%") and self._clock.now() < self._shown_at + _PERCENT_EVERY):
+        if text == self._shown:
             return
         self._shown, self._shown_at = text, self._clock.now()
         with suppress(StoreUnreachable, OutcomeUnknown):

@@ -35,6 +35,8 @@ _STALLED_AFTER = 90.0
 _FILE_WITHIN = 300.0
 """Seconds to fetch or to archive one segment, which may have a gigabyte."""
 _FULL_BELOW = 64 * 1024**2
+_REPORT_EVERY = 1.0
+"""Seconds. pgBackRest prints a percentage for each file, and each report is a write to the DCS."""
 _PERCENT = re.compile(r" (?:backup|restore) file .* (\d+)(?:\.\d+)?%\)")
 _ARCHIVER = """
 SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
@@ -176,12 +178,15 @@ class PgBackRest:
             raise ServerError("pgBackRest is not installed", hint=f"Install it on every member: {command}.")
 
         lines: list[str] = []
+        next_report = instance.clock.now()
 
         def report(line: str) -> None:
+            nonlocal next_report
             if cwd is None:  # a question, whose whole answer counts
                 lines.append(line)
-            elif found := _PERCENT.search(line):
-                instance.progress(f"copying: {found[1]}%")
+            elif (percent := _PERCENT.search(line)) and instance.clock.now() >= next_report:
+                next_report = instance.after(_REPORT_EVERY)
+                instance.progress(f"copying: {percent[1]}%")
 
         inherited = script_environment(instance.environment)  # pgBackRest would prefer its variables to the file
         environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}
