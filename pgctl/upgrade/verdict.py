@@ -1,22 +1,23 @@
 """What this feature adds to the verdict on a cluster. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pgctl.model import inspection, upgrade_status
+from pgctl.primitives.units import show_list
 from pgctl.upgrade import outdated
 from pgctl.verdict.checks import Check, Extension
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
 def _agents(reading: Reading) -> Iterator[Fact]:
-    found: dict[outdated.AgentRelease, list[str]] = {}
+    names_by_release: dict[outdated.AgentRelease, list[str]] = {}
     for answer in reading.answers:
         if (release := outdated.agent(answer)).outdated:
-            found.setdefault(release, []).append(answer.name)
-    for release, names in found.items():
+            names_by_release.setdefault(release, []).append(answer.name)
+    for release, names in names_by_release.items():
         upgrade = reading.command("upgrade")
         yield Fact(
-            f"the agent of {', '.join(sorted(names))} still runs {release}",
+            f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",
             upgrade if release.installed else f"install this release on every host, and then run `{upgrade}`",
         )
@@ -25,10 +26,17 @@ def _agents(reading: Reading) -> Iterator[Fact]:
 def _servers(reading: Reading) -> Iterator[Fact]:
     if names := sorted(answer.name for answer in reading.answers if inspection.of(answer).new_binaries):
         yield Fact(
-            f"the server of {', '.join(names)} still runs binaries that an update has replaced",
+            f"{_still_running('server', names)} binaries that an update has replaced",
             "its program is no longer on the disk",
             reading.command("upgrade"),
         )
+
+
+def _still_running(program: str, names: Sequence[str]) -> str:
+    """Returns "the agent of db1 still runs", or its plural."""
+    if len(names) == 1:
+        return f"the {program} of {names[0]} still runs"
+    return f"the {program}s of {show_list(names)} still run"
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:

@@ -36,7 +36,7 @@ def test_one_upgrade_restarts_what_a_new_package_has_outdated(hosts):
     db2.install()
     db3.install()
     assert [host.run(_PROCESSES) for host in hosts] == processes
-    assert "Update: the agent of db1, db2, db3 still runs pgctl 0.1.0" in as_one_line(db1, "pgctl status")
+    assert "Update: the agents of db1, db2 and db3 still run pgctl 0.1.0" in as_one_line(db1, "pgctl status")
     upgrade(db1, db1, application, settings)
 
     log.info("a later release, and PostgreSQL's program replaced as apt does it")
@@ -44,8 +44,8 @@ def test_one_upgrade_restarts_what_a_new_package_has_outdated(hosts):
     for host in hosts:
         host.install(hosts.directory / "later.deb")
         host.run("cd /usr/lib/postgresql/*/bin && cp -p postgres new && mv new postgres")
-    await_update(db1, "the agent of db1, db2, db3 still runs pgctl [^ ]* and 99.0.0 is installed")
-    await_update(db1, "the server of db1, db2, db3 still runs binaries")
+    await_update(db1, "the agents of db1, db2 and db3 still run pgctl [^ ]* and 99.0.0 is installed")
+    await_update(db1, "the servers of db1, db2 and db3 still run binaries")
     upgrade(db3, db1, application, settings)
 
 

@@ -53,6 +53,8 @@ def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCl
     assert "the agent of b still runs pgctl 1.0.0, and 1.1.0 is installed: pgctl upgrade prod" in said
     assert f"the agent of c still runs pgctl 0.1.0, and this is {pgctl.__version__}" in said
     assert "the server of a still runs binaries that an update has replaced" in said
+    reports(prod, "c", version="1.0.0", installed="1.1.0")
+    assert "the agents of b and c still run pgctl 1.0.0" in prod.run("status").stdout
 
 
 @pytest.mark.parametrize("replaced", [True, False])
