@@ -1,5 +1,7 @@
 """Reads pg_control with pg_controldata. The program runs again only when the file has changed.
 
+Only `is_in_production` decodes the file itself.
+
 Source: PostgreSQL 15, pg_controldata.
 """
 
