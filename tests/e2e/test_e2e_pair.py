@@ -58,8 +58,12 @@ def await_ready(*both: Cluster) -> None:
         cluster.wait("a switch would work", lambda: "ready for a switchover" in str(verdict(cluster)["lines"]))  # noqa: B023
 
 
+def checks_found(cluster: Cluster) -> list[str]:
+    return [finding["check"] for finding in verdict(cluster)["findings"]]
+
+
 def await_finding(cluster: Cluster, check: str) -> None:
-    cluster.wait(f"the finding {check}", lambda: check in [each["check"] for each in verdict(cluster)["findings"]])
+    cluster.wait(f"the finding {check}", lambda: check in checks_found(cluster))
 
 
 def succeeds(cluster: Cluster, *words: str) -> str:
@@ -143,10 +147,12 @@ def test_clusters_without_a_pair_exchange_their_roles_by_two_commands(tmp_path: 
             assert "still accepts writes" in standby.pgctl("promote-cluster", "--yes").stderr
             tell(main, "before")
             succeeds(main, "demote-cluster", "--host", "127.0.0.1", "--port", str(standby.plan.node("dr1").port), "--yes")
-            await_finding(main, "remote-primary")
             assert "has replayed all its WAL" in succeeds(standby, "promote-cluster", "--yes")
             tell(standby, "after")
             main.wait("it follows", lambda: rows(main) == {"before", "after"})
+            main.wait("its stream is known", lambda: "remote-primary" not in checks_found(main))
+            standby.lose_host("dr1")
+            await_finding(main, "remote-primary")
 
 
 @pytest.mark.slow
