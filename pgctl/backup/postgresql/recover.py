@@ -180,6 +180,12 @@ def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
     return {name: found[name].replace(str(staged), str(data_dir)) for name in _COMMANDS if name in found}
 
 
+def describe_progress(restored: int, expected: int) -> str:
+    """Returns how much has been restored. The expected size, 0 if unknown, is left out once the directory exceeds it."""
+    of_expected = f" of {show_bytes(expected)}" if expected and restored <= expected else ""
+    return f"{show_bytes(restored)}{of_expected} restored"
+
+
 def _measuring(instance: Instance, place: Path, size: int) -> Callable[[], bool]:
     """Wraps `instance.cancelled` so that it also reports the restored size. Measuring takes at most 5% of the time."""
     clock = instance.clock
@@ -189,7 +195,7 @@ def _measuring(instance: Instance, place: Path, size: int) -> Callable[[], bool]
         nonlocal next_look
         begun = clock.now()
         if begun >= next_look:
-            instance.progress(f"{show_bytes(files.size_of(place))}{f' of {show_bytes(size)}' if size else ''} restored")
+            instance.progress(describe_progress(files.size_of(place), size))
             next_look = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
         return instance.cancelled()
 

@@ -181,3 +181,8 @@ def test_the_reason_of_a_failed_restore_is_told_without_the_keys(tmp_path):
     backup, scrubbed = Backup("monday", 0.0, 1, Lsn(1), 1), Repository("/r", "hush", {}).scrubbed
     with pytest.raises(ServerError, match="<redacted> forked"):
         recover.restore(instance, Restore(source, backup, TO, TimelineHistory(1), Checked(None, 1, 1), "cp", scrubbed), "")
+
+
+@pytest.mark.parametrize(("expected", "said"), [(9, "3 MB of 9 MB restored"), (2, "3 MB restored"), (0, "3 MB restored")])
+def test_no_more_is_reported_as_restored_than_the_whole(expected, said):
+    assert recover.describe_progress(3 * 1024**2, expected * 1024**2) == said
