@@ -170,4 +170,11 @@ class Session:
 def _explain(error: psycopg2.Error) -> SqlError:
     diag = getattr(error, "diag", None)
     primary = getattr(diag, "message_primary", None)
-    return SqlError(" ".join(str(primary or error).split()), detail=f"SQLSTATE {error.pgcode}" if error.pgcode else "")
+    message = _without_repeated_attempts(str(primary or error))
+    return SqlError(" ".join(message.split()), detail=f"SQLSTATE {error.pgcode}" if error.pgcode else "")
+
+
+def _without_repeated_attempts(message: str) -> str:
+    """Returns libpq's message with each refusal once. After a refusal libpq tries again without TLS, and reports both."""
+    first, *later = message.strip().splitlines() or [""]
+    return "\n".join([first, *(line for line in later if not line.endswith(first))])

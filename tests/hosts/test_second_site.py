@@ -157,7 +157,7 @@ def lose_site(sites):
     log.info("=== the loss of the primary's site")
     at_once(lambda host: host.crash(), sites.east)
     with sites.procedure("an emergency promotion, from the command"):
-        assert "The last commit that reached prod-dr is of" in db4.run("pgctl promote-cluster --yes")
+        assert "The last commit that reached prod-dr was made at" in db4.run("pgctl promote-cluster --yes")
     with sites.procedure("the return of the lost site"):
         at_once(lambda host: host.power(), sites.east)
         db1.eventually("pgctl status >status; grep -C 20 'was out of service, and cannot ask' status")
@@ -227,7 +227,8 @@ def test_a_plain_server_moves_onto_pgctl(hosts):
 
     db2.run("echo wrong >password")
     setup = f"pgctl setup --yes --standby-of {old.address} --replication-user mover --replication-password-file password"
-    db2.refuses(setup, "password authentication failed")
+    refused = db2.attempt(setup)
+    assert refused.status == 1 and refused.output.count("password authentication failed") == 1
     db3.join(re.search(r"pgctl join .*", db2.run(f"echo moves >password && {setup}"))[0])
     everywhere = ",".join(host.address for host in hosts)
     writer = Writer(hosts, "shop", f"postgresql://shop:secret@{everywhere}/shop?target_session_attrs=read-write")

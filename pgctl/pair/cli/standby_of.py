@@ -217,7 +217,8 @@ class OfServer(_Standby):
                 bin_dir = _bin_dir(int(shown.pop("server_version_num")))
                 _create_slot(source, slot)
         except session.SqlError as error:
-            hint = f"Its pg_hba.conf needs a line for each new host: host replication {self._login.username} ADDRESS/32 md5"
+            hba_line = f"host replication {self._login.username} ADDRESS/32 md5"
+            hint = f"Check the role's password, and that pg_hba.conf there has a line for each new host: {hba_line}"
             raise PgctlError(f"cannot replicate from {self._source}", detail=error.message, hint=hint) from error
         role = ("postgresql", "authentication", "replication")
         self._entries = {
