@@ -182,8 +182,8 @@ def fall_far_behind(sites):
     """The primary gives the WAL up, as it does before its disk is full."""
     log.info("=== the standby cluster catches up from the repository")
     primary = sites.west[0].with_role("Leader")
-    standby = sites.east[0].with_role("Standby Leader")
-    standby.run("runuser -u postgres touch /var/lib/postgresql/data/not-cloned-again")
+    for host in sites.east:
+        host.run("runuser -u postgres touch /var/lib/postgresql/data/not-cloned-again")
     sites.east[0].run("pgctl stop --force")
     primary.run("pgctl edit-config --force -q -p wal_keep_size=16MB -p max_slot_wal_keep_size=16MB")
     for _ in range(6):
@@ -192,8 +192,10 @@ def fall_far_behind(sites):
     primary.run("pgctl edit-config --force -q -p wal_keep_size=128MB -p max_slot_wal_keep_size=-1")
     sites.east[0].attempt("pgctl start")
     sites.await_ready()
-    standby.run("test -e /var/lib/postgresql/data/not-cloned-again")
-    standby.run("grep -h -m 2 'restored log file' /var/log/postgresql/postgresql-prod-*.log")
+    for host in sites.east:
+        host.run("test -e /var/lib/postgresql/data/not-cloned-again")
+    standby_leader = sites.east[0].with_role("Standby Leader")  # any member may have won the leader race
+    standby_leader.run("grep -h -m 2 'restored log file' /var/log/postgresql/postgresql-prod-*.log")
 
 
 def restore(sites):
