@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, cast
 
-from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager, ProxyManager
+from urllib3 import BaseHTTPResponse, HTTPConnectionPool, HTTPSConnectionPool, PoolManager, ProxyManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 
@@ -30,7 +30,9 @@ class Exchange:
     an answer that arrives byte by byte.
     """
 
-    def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool) -> None:
+    def __init__(
+        self, talk: Callable[[], BaseHTTPResponse], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool
+    ) -> None:
         self.tls_context = tls_context
         self.check_host = check_host
         """Not read from the context, where urllib3 switches it off if it compares the names itself."""
@@ -38,27 +40,39 @@ class Exchange:
         """The socket on which the request was sent; None if it was not sent."""
         self.resolving = False
         self._talk = talk
-        self._error: Exception | None = None
+        self._outcome: BaseHTTPResponse | Exception | None = None
         self._cancelled = False
+        self._abandoned = False
         self._deciding = threading.Lock()
 
     def _run(self) -> None:
         _running.exchange = self
         try:
-            self._talk()
+            self._keep(self._talk())
         except Exception as error:  # noqa: BLE001 - the caller raises it
-            self._error = error
+            self._outcome = error
         finally:
             del _running.exchange
 
-    def finish(self, timeout: float) -> Exception | None:
-        """Runs the exchange, and returns its error. After `timeout` nothing more is sent."""
+    def _keep(self, response: BaseHTTPResponse) -> None:
+        """Keeps the answer for the caller, or closes it if the caller has stopped waiting."""
+        with self._deciding:
+            if self._abandoned:
+                response.close()
+            else:
+                self._outcome = response
+
+    def finish(self, timeout: float) -> BaseHTTPResponse | Exception:
+        """Runs the exchange, and returns its answer or its error. After `timeout` nothing more is sent."""
         try:
             call = Call(self._run, "http")
         except RuntimeError as error:  # no more threads can be started
             return error
-        if call.ended.wait(timeout):
-            return self._error
+        call.ended.wait(timeout)
+        with self._deciding:
+            if self._outcome is not None:
+                return self._outcome
+            self._abandoned = True
         self.cancel()
         return socket.gaierror(socket.EAI_AGAIN, "timed out") if self.resolving else TimeoutError()
 

@@ -243,9 +243,8 @@ class Http:
             raise NotSent(f"the request to {server.place} was not sent", detail="a header holds a line break")
         if timeout <= 0:
             raise NotSent(f"could not connect to {server.place}", detail="no time left")
-        responses: list[BaseHTTPResponse] = []
 
-        def talk() -> None:
+        def talk() -> BaseHTTPResponse:
             if self._aborted:
                 raise ConnectionError("closed meanwhile")
             pool = pools.connection_from_host(server.host, server.port, server.scheme)
@@ -260,18 +259,18 @@ class Http:
                 preload_content=False,
                 decode_content=False,
             )
-            responses.append(response)
             read(response)
+            return response
 
         exchange = Exchange(talk, self._context, check_host=self._check_host)
         self._under_way.add(exchange)
-        error = exchange.finish(timeout)
+        outcome = exchange.finish(timeout)
         self._under_way.discard(exchange)
         if self._closed:
             self.close()
-        if error is None:
-            return exchange, responses[0]
-        cause = _cause(error)
+        if not isinstance(outcome, Exception):
+            return exchange, outcome
+        cause = _cause(outcome)
         if refusal := _certificate_refusal(server, cause):
             raise refusal from cause
         kind, what = (NoReply, "no complete answer from") if exchange.wire else (NotSent, "could not connect to")

@@ -1,6 +1,7 @@
 """net: what a caller learns when the other side refuses, is silent, drips, breaks off or answers."""
 
 import contextlib
+import os
 import re
 import select
 import socket
@@ -235,6 +236,24 @@ def test_a_stream_that_is_read_from_keeps_its_file_until_the_reader_lets_go() ->
         assert stream._exchange.wire.fileno() == number
         assert list(lines) == []
         assert stream._exchange.wire.fileno() == -1
+
+
+def test_a_stream_whose_head_comes_too_late_is_closed() -> None:
+    """The timeout ends the head, so the helper thread gets an answer. Nobody else would close it."""
+
+    def hang_in_the_head(connection: socket.socket) -> None:
+        read_request(connection)
+        connection.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n")
+        connection.recv(1)
+
+    def open_files() -> int:
+        return len(os.listdir("/proc/self/fd"))
+
+    with listening(hang_in_the_head) as place:
+        before = open_files()
+        with pytest.raises(NoReply) as kept:  # its traceback holds the answer
+            Http().stream("GET", f"http://{place}/", timeout=Seconds(1))
+        assert eventually(lambda: open_files() <= before), kept.value
 
 
 def test_closing_a_stream_that_has_ended_cuts_no_other_request() -> None:
