@@ -44,6 +44,8 @@ log = logging.getLogger(__name__)
 _WITHIN = 60.0
 _KEYS_WITHIN = 15.0
 """Seconds that a new member waits for the repository's keys, which its agent has asked for."""
+_HOLE_CLOSES_WITHIN = 30.0
+_LIST_AGAIN = Seconds(3)
 _AGAIN = Seconds(0.2)
 _GB = 1024**3
 _TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
@@ -138,7 +140,7 @@ def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
     Raises ServerError.
     """
     instance, data = tool.instance, tool.scratch / "data"
-    found = tool.read_contents(tool.read_current(), line)
+    found = read_once_holes_close(tool, line)
     backup, last = _newest(found)
     if found.archive.of(backup).bad_pages:
         raise ServerError(
@@ -168,6 +170,22 @@ def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
     instance.progress("checking the databases")
     _check(place)
     return backup
+
+
+def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
+    """Reads the repository, and gives a hole after the last backup some time to close. Raises ServerError.
+
+    Segments do not always arrive in order. A new primary archives its own before those that its predecessor has left.
+    """
+    instance = tool.instance
+    until = instance.after(_HOLE_CLOSES_WITHIN)
+    while True:
+        contents = tool.read_contents(tool.read_current(), line)
+        ends_in_hole = contents.restorable.current is None and bool(contents.restorable.holes)
+        if not ends_in_hole or instance.cancelled() or instance.clock.now() >= until:
+            return contents
+        instance.progress("waiting for WAL to reach the archive")
+        instance.clock.sleep(_LIST_AGAIN)
 
 
 def _low_priority(instance: Instance) -> list[str]:
