@@ -19,6 +19,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, NamedTuple
 
+from pgctl.primitives import linux
 from tests import process
 
 
@@ -89,7 +90,7 @@ class Forked:
 def run(program: Program, arguments: Sequence[str], timeout: float) -> "subprocess.CompletedProcess[str]":
     """Runs the program to its end, as `subprocess.run` does when it captures text."""
     with ExitStack() as stack:
-        outputs = [stack.enter_context(open(os.memfd_create(name), "w+")) for name in ("stdout", "stderr")]
+        outputs = [stack.enter_context(open(linux.memfd_create(name), "w+")) for name in ("stdout", "stderr")]
         running = Forked(program, arguments, *outputs)
         try:
             running.wait(timeout)
