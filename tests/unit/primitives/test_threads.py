@@ -1,6 +1,8 @@
 """Helper threads: kept for their caller, taken by no other, and ended with it."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial, wraps
 
 import pytest
 
@@ -15,13 +17,16 @@ def result(work):
 
 
 def in_a_new_thread(work):
-    found = []
-    thread = threading.Thread(target=lambda: found.append(work()))
-    thread.start()
-    thread.join(PATIENCE)
-    return found[0]
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(work).result()
 
 
+def with_new_helpers(test):
+    """Runs a test in a thread of its own. The main thread's helpers may still be busy with the calls of earlier tests."""
+    return wraps(test)(lambda *given, **fixtures: in_a_new_thread(partial(test, *given, **fixtures)))
+
+
+@with_new_helpers
 def test_later_calls_need_no_new_thread_also_within_a_call_and_after_an_error(monkeypatch):
     def nested():
         return result(lambda: result(threading.current_thread))
@@ -39,6 +44,7 @@ def test_no_other_caller_takes_a_helper_and_it_ends_with_its_own():
     assert other is not own and own.is_alive() and not other.is_alive()
 
 
+@with_new_helpers
 def test_calls_that_hang_delay_no_other_and_few_of_their_helpers_are_kept():
     released = threading.Event()
     calls = [Call(lambda: released.wait() and threading.current_thread(), "test") for _ in range(20)]
