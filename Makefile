@@ -41,7 +41,7 @@ help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
 	@echo 'make demo-stop  stop a demo that was left running'
 	@echo 'make check      linters, types, layers and unit tests'
-	@echo 'make test       also the simulator, and a real cluster on one DCS (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
+	@echo 'make test       also a sample of the simulator and of a real cluster (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
 	@echo 'make release-check  what CI has no time for: slow tests, the package, three hosts, chaos (as root; PARTS="deb hosts")'
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make docs-site  the manual as a searchable site, in build/site'

@@ -28,8 +28,9 @@ from_debian() {
         install_packages() { echo "$@"; }
         need_etcd; need_zookeeper; need_balancers; need_backups
         browser >/dev/null || need_browser
-        command -v patchelf >/dev/null || echo patchelf
-        command -v apprise >/dev/null || echo apprise
+        for each in patchelf apprise curl git strace; do command -v $each >/dev/null || echo $each; done
+        command -v ip >/dev/null || echo iproute2
+        command -v systemd-analyze >/dev/null || echo systemd
         command -v php >/dev/null || echo php-cli php-pgsql
     )
     # shellcheck disable=SC2086

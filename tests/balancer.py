@@ -1,14 +1,12 @@
 """The real HAProxy and PgBouncer, where there are such, kept to this host."""
 
-import shutil
-
 import pytest
 
-HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin") or ""
-PGBOUNCER = shutil.which("pgbouncer") or shutil.which("pgbouncer", path="/usr/sbin") or ""
+HAPROXY = "haproxy"
+PGBOUNCER = "pgbouncer"
 
-needs_haproxy = pytest.mark.skipif(not HAPROXY, reason="needs haproxy: apt-get install haproxy")
-needs_pgbouncer = pytest.mark.skipif(not PGBOUNCER, reason="needs pgbouncer: apt-get install pgbouncer")
+needs_haproxy = pytest.mark.needs(HAPROXY)
+needs_pgbouncer = pytest.mark.needs(PGBOUNCER)
 
 
 def on_loopback(text: str) -> str:

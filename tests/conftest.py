@@ -18,10 +18,13 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from tests import programs
 from tests.contract import services, services_kubernetes
 from tests.versions import beside_others, later_version, side_by_side
 
 TESTS = Path(__file__).parent
+_LINKS = pytest.StashKey[Path]()
+_MISSING = pytest.StashKey[str]()
 
 collect_ignore = ["hosts"]
 """The tests on hosts need root and take minutes each. They are collected only if they are named, as by `make hosts-test`."""
@@ -45,6 +48,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.option.basetemp is None:
         config.option.basetemp = _temporary_directory()
         config.add_cleanup(partial(shutil.rmtree, config.option.basetemp, ignore_errors=True))
+    config.stash[_LINKS] = Path(_temporary_directory())
+    config.stash[_LINKS].chmod(0o755)  # root's tests run programs as other users too
+    config.add_cleanup(partial(shutil.rmtree, config.stash[_LINKS]))
 
 
 def _temporary_directory() -> str:
@@ -163,8 +169,8 @@ def pytest_sessionfinish(session, exitstatus):
 def pytest_terminal_summary(terminalreporter, config):
     if _is_short(config):
         terminalreporter.write_line(
-            f"\nLeft out: stores other than {_one_store()}, and most tests with real PostgreSQL servers. "
-            "What CI runs: make test ALL=1"
+            f"\nLeft out: stores other than {_one_store()}, properties, mutants, and most tests in the simulator and with "
+            "real PostgreSQL servers. What CI runs: make test ALL=1"
         )
 
 
@@ -175,10 +181,12 @@ def _is_short(config):
 
 
 def _needs_all(item):
-    """The short run has one store, and real servers only in the end-to-end tests that every store has to pass."""
+    """The short run has one store. Of the folders that take longest, it has only the tests with the marker `sample`."""
+    if _folder(item) in ("properties", "mutants", "sim", "e2e") and not item.get_closest_marker("sample"):
+        return True
     stores = {marker.args[0] for marker in item.iter_markers("store")}
     if item.get_closest_marker("e2e"):
-        return "each_store" not in item.fixturenames or _one_store() not in stores
+        return _one_store() not in stores
     if item.get_closest_marker("contract") is None:
         return item.get_closest_marker("browser") is not None
     stores |= _named_stores(item)
@@ -191,13 +199,35 @@ def _named_stores(item):
     return {store for store in _STORES if re.search(rf"(?<![a-z]){store}(?![a-z0-9])", item.nodeid)}
 
 
+@cache
 def _one_store():
     return "etcd3" if _STORES["etcd3"]() else "sqlite"
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item):
+    """A test and its fixtures find the programs that it declares. One of `make test` finds no other optional program."""
+    place = item.config.stash[_LINKS]
+    item.stash[_MISSING] = _missing(item)
+    declared = [programs.linked(place / name, [name]) for name in _declared_programs(item)]
+    sees_all = _folder(item) == "hosts" or item.get_closest_marker("slow") or _needs_all(item)
+    others = [os.environ["PATH"]] if sees_all else programs.bare_path(place)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", os.pathsep.join([*others, *declared]))
+        return (yield)
+
+
+def _declared_programs(item: pytest.Item) -> list[str]:
+    stores = _named_stores(item) | {marker.args[0] for marker in item.iter_markers("store")}
+    return [*_needed_programs(item), *(["etcd"] if "etcd3" in stores else [])]
+
+
+def _needed_programs(item: pytest.Item) -> list[str]:
+    return [name for marker in item.iter_markers("needs") for name in marker.args]
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    reason = _missing(item)
-    if reason:
+    if reason := item.stash[_MISSING]:
         pytest.skip(reason)
 
 
@@ -264,7 +294,8 @@ def _missing(item: pytest.Item) -> str:
     for store in item.iter_markers("store"):
         if not _STORES[store.args[0]]():
             return f"needs the server of {store.args[0]} on this host"
-    return ""
+    lacking = [name for name in _needed_programs(item) if not programs.find(name)]
+    return f"needs the program {' and '.join(lacking)}" if lacking else ""
 
 
 def _servers(spec: str) -> dict[int, Path]:

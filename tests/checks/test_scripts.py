@@ -50,7 +50,7 @@ def test_a_change_of_the_copy_reaches_the_original_unless_that_has_changed(tmp_p
     assert (found.read_text() if found.exists() else "") == then
 
 
-@pytest.mark.skipif(not (shutil.which("git") and shutil.which("dpkg")), reason="git or dpkg is not installed")
+@pytest.mark.needs("git", "dpkg")
 def test_apt_takes_each_later_build_for_newer(tmp_path) -> None:
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
     (tmp_path / "pgctl").mkdir()

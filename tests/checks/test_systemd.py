@@ -1,5 +1,6 @@
 """systemd accepts the unit files."""
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,20 +10,12 @@ import pytest
 from tests.checks.source import ROOT
 
 
-@pytest.mark.parametrize(
-    ("name", "program"),
-    [
-        ("pgctl-agent", "/usr/local/bin/pgctl-agent"),
-        ("pgctl-etcd", "etcd"),
-        ("pgctl-proxy", "/usr/local/bin/pgctl"),
-        *((f"pgctl-{each}", f"/usr/sbin/{each}") for each in ("haproxy", "pgbouncer", "keepalived")),
-    ],
-)
-def test_systemd_accepts_the_unit_file(name: str, program: str, tmp_path: Path) -> None:
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("needs systemd-analyze: apt-get install systemd")
-    unit = tmp_path / f"{name}.service"
-    text = (ROOT / f"systemd/{name}.service").read_text(encoding="utf-8")
-    unit.write_text(text.replace(f"={program} ", f"={shutil.which('true')} "), encoding="utf-8")
+@pytest.mark.needs("systemd-analyze")
+@pytest.mark.parametrize("name", sorted(file.name for file in ROOT.glob("systemd/*.service")))
+def test_systemd_accepts_the_unit_file(name: str, tmp_path: Path) -> None:
+    """systemd also looks for each program that the unit runs, so all are replaced by one that every machine has."""
+    unit = tmp_path / name
+    text = (ROOT / "systemd" / name).read_text(encoding="utf-8")
+    unit.write_text(re.sub(r"(?m)^(Exec\w+=[-+]*)\S+", rf"\g<1>{shutil.which('true')}", text), encoding="utf-8")
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stdout + done.stderr) == (0, "")

@@ -27,7 +27,7 @@ NEEDS: Mapping[str, Callable[[], object]] = {
 }
 
 
-pytestmark = pytest.mark.contract
+pytestmark = [pytest.mark.contract, pytest.mark.needs("ip")]
 
 LONG = ("etcd", "consul", "kubernetes")
 """What etcd3 shows already; and servers that may take half a minute to find each other again, or to begin."""

@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
     [services.etcd_program, pytest.param(services.newer_etcd_program, marks=pytest.mark.slow)],
     ids=["in PATH", "3.5"],
 )
+@pytest.mark.needs("strace")
 def test_a_replaced_leader_lends_nothing(program: Callable[[], str], tmp_path: Path) -> None:
     """Its client knows no other member, as behind a proxy. The key is free at some time, and nobody believes to have it."""
     with services.etcd(tmp_path, 3, program=program(), fsync=True) as nodes:

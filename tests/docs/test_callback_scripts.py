@@ -34,6 +34,7 @@ def command(path: Path, text: str) -> Path:
     != 0,
     reason="needs a user who may make a network of his own, and ip",
 )
+@pytest.mark.needs("ip")
 def test_the_virtual_address_is_where_the_primary_is(tmp_path: Path) -> None:
     script = write("virtual-address.sh", tmp_path, **{"/usr/bin/arping": "arping"})
     command(tmp_path / "sudo", '#!/bin/sh\nexec "$@"\n')
@@ -57,6 +58,7 @@ def test_sudo_allows_the_arping_that_the_script_calls() -> None:
     assert re.findall(r"\S*/arping\b", PAGE.read_text()) == ["/usr/bin/arping"] * 2
 
 
+@pytest.mark.needs("curl")
 def test_a_notification_tells_who_leads(tmp_path: Path) -> None:
     told: list[str] = []
 

@@ -68,6 +68,7 @@ def _agent_dies(cluster: Cluster, number: signal.Signals) -> None:
 
 
 @pytest.mark.expiry
+@pytest.mark.sample
 def test_a_killed_agent_loses_the_leader_lock_and_its_server_is_fenced(cluster: Cluster) -> None:
     _agent_dies(cluster, signal.SIGKILL)
 

@@ -19,6 +19,7 @@ SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE active ORDER BY 1"
 
 
 @pytest.mark.from_scratch
+@pytest.mark.sample
 def test_a_new_cluster_is_born_and_streams(cluster: Cluster) -> None:
     """A new cluster has one primary; the others were cloned from it, and stream through slots of their own."""
     leader = cluster.wait_leader()
@@ -52,6 +53,7 @@ def _switches(cluster: Cluster, candidate: str | None = None) -> None:
     assert detector.overlaps == ()
 
 
+@pytest.mark.sample
 def test_switchover_under_load(cluster: Cluster) -> None:
     _switches(cluster)
 
@@ -108,6 +110,7 @@ def test_switchover_right_after_a_burst_of_writes(cluster: Cluster) -> None:
     cluster.wait_healthy()
 
 
+@pytest.mark.sample
 def test_a_changed_parameter_waits_for_a_restart(cluster: Cluster) -> None:
     """edit-config reaches every server; what needs a restart is announced, done on order, and then no more."""
     wanted = "60"

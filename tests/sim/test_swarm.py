@@ -19,6 +19,7 @@ SEEDS = range(20)
 
 @pytest.mark.sim
 @pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(len(SEEDS), 60))])
+@pytest.mark.sample
 def test_no_seed_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.SWARM)
     assert not outcome.violations, shorter(outcome)

@@ -6,6 +6,7 @@ import socket
 import stat
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -269,5 +270,9 @@ def wal(store: Path) -> bytes:
 
 def fence_lives(root: Path) -> bool:
     """Whether a fence still guards the run directory."""
-    lines = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True, check=True).stdout
-    return any("fencing/process.py" in line and str(root) in line for line in lines.splitlines())
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has ended
+            words = (process / "cmdline").read_bytes()
+            if b"fencing/process.py" in words and bytes(root) in words:
+                return True
+    return False
