@@ -21,7 +21,7 @@ trap 'rm -rf "$place"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 source=$place/over/source
-mkdir -p "$source" "$place/over/etc" "$place/work" "$place/root"
+mkdir -p "$source"
 if [ $# = 0 ]; then
     scripts/source.sh "$source"
     cp -R scripts "$source"
@@ -33,12 +33,7 @@ if [ "$suite" = "$own" ]; then
     "$source/scripts/deb.sh" >&2
 else
     base=$(scripts/hosts.sh root)
-    cp /etc/hosts /etc/resolv.conf "$place/over/etc"
-    cp "${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}" "$place/over/trusted.crt"
-    unshare --mount sh -euc 'mount -t overlay -o "lowerdir=$1,upperdir=$2/over,workdir=$2/work" overlay "$2/root"
-        mount -t proc proc "$2/root/proc"
-        mount --rbind /dev "$2/root/dev"
-        chroot "$2/root" env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_CERT=/trusted.crt /source/scripts/deb.sh' sh "$base" "$place" >&2
+    in_copy_of "$base" "$place" /source/scripts/deb.sh >&2
 fi
 name=$(ls "$source/dist")
 mv "$source/dist/$name" "$out/partial" && mv "$out/partial" "$out/$name"

@@ -33,18 +33,7 @@ tag=pgctl-hosts-${HOSTS:-$(pwd -P | cksum | cut -d ' ' -f 1)}
 base=$state/hosts-$suite disks=/var/tmp/$tag
 groups=$(findmnt -n -o TARGET -t cgroup2 | head -n 1)
 
-make_base() (
-    mkdir -p "$state" && exec 9>"$base.lock" && flock 9 # hosts of another name may boot at the same time
-    [ ! -e "$base/complete" ] || return 0
-    command -v debootstrap >/dev/null || install_packages debootstrap
-    say "making a Debian $suite in $base, some minutes"
-    rm -rf "$base"
-    mkdir -p "$base"
-    unshare --mount --propagation private debootstrap --variant=minbase \
-        --include=systemd,systemd-sysv,dbus,iproute2,procps,python3,postgresql,etcd-server,openssl,hostname \
-        "$suite" "$base/root" >"$base/log" 2>&1 || fail "debootstrap failed" "Its reason stands at the end of $base/log."
-    touch "$base/complete"
-)
+make_base() { make_debian "$suite" "$base" systemd,systemd-sysv,dbus,iproute2,procps,python3,postgresql,etcd-server,openssl,hostname; }
 
 # network NUMBER PREFIX OTHER_NUMBER OTHER_PREFIX N...: a bridge with these hosts, and their routes to the other network.
 network() {

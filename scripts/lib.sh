@@ -127,6 +127,37 @@ apt_of() (
         -o APT::Default-Release="${suite##* }" -o APT::Sandbox::User="$(id -un)" -o Acquire::Languages=none -o Acquire::Retries=3 "$@" </dev/null
 )
 
+# make_debian SUITE DIRECTORY PACKAGES: makes a minimal Debian in DIRECTORY/root, once. PACKAGES are separated by commas.
+make_debian() (
+    mkdir -p "${2%/*}" && exec 9>"$2.lock" && flock 9 # another run may need it at the same time
+    [ ! -e "$2/complete" ] || return 0
+    command -v debootstrap >/dev/null || install_packages debootstrap
+    say "making a Debian $1 in $2, some minutes"
+    rm -rf "$2"
+    mkdir -p "$2"
+    unshare --mount --propagation private debootstrap --variant=minbase --include="$3" "$1" "$2/root" >"$2/log" 2>&1 ||
+        fail "debootstrap failed" "Its reason stands at the end of $2/log."
+    touch "$2/complete"
+)
+
+# in_copy_of ROOT PLACE COMMAND...: runs a command as root in a copy of that Debian, with this machine's network and certificates.
+# PLACE/over has the files that differ, before and afterwards. No process outlives the command.
+in_copy_of() {
+    mkdir -p "$2/over/etc" "$2/work" "$2/root"
+    cp /etc/hosts /etc/resolv.conf "$2/over/etc"
+    cp "${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}" "$2/over/trusted.crt"
+    unshare --mount --ipc --pid --fork --kill-child sh -euc '
+        mount -t overlay -o "lowerdir=$1,upperdir=$2/over,workdir=$2/work" overlay "$2/root"
+        cd "$2/root"
+        shift 2
+        mount -t proc proc proc
+        mount -t sysfs -o ro sysfs sys
+        mount --rbind /dev dev
+        mount -t tmpfs -o mode=1777 tmpfs dev/shm
+        chroot . env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_CERT=/trusted.crt "$@"
+        exit # so that this shell stays, and collects orphans' sh "$@"
+}
+
 # Debian's PostgreSQL makes a cluster and starts it on port 5432; it is not needed here. The file is read when a
 # server is installed, and is gone again afterwards. (Releases too old to read it make their cluster; it is in no one's way.)
 _no_cluster=/etc/postgresql-common/createcluster.d/pgctl.conf

@@ -13,10 +13,11 @@ cd "$(dirname "$0")/.."
 ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
     uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
 hosts=$(scripts/hosts-test.sh --list | sed 's/[^ ][^ ]*/hosts-&/g')
-all="lowest slow e2e upgrades patroni deb $hosts chaos $ends"
+all="bare-12 bare-13 lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
+part_bare() { SUITE=$(debian_suite "$1") scripts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
