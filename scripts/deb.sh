@@ -63,6 +63,7 @@ END
 
 # Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
 servers=postgresql$(printf ' | postgresql-%s' $(seq 19 -1 13))
+# The units reload their programs by /bin/kill, which is in procps.
 cat >"$root/DEBIAN/control" <<END
 Package: pgctl
 Version: $version
@@ -70,7 +71,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: The pgctl authors
 Section: database
 Priority: optional
-Depends: ${python##*/}, $servers
+Depends: ${python##*/}, procps, $servers
 Recommends: pgbackrest, etcd-server, haproxy, pgbouncer, keepalived, iproute2
 Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
@@ -82,7 +83,7 @@ cat >"$root/DEBIAN/postinst" <<'END'
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 # A host that `pgctl setup` or `pgctl join` made gets this release's repairs at once.
 [ "$1" != configure ] || [ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
-# It only configures the proxies, which run on with their connections.
+# It only configures the proxies, which keep their connections and, until `pgctl upgrade`, their behaviour.
 [ "$1" != configure ] || [ ! -d /run/systemd/system ] || systemctl try-restart --no-block pgctl-proxy
 END
 mkdir -p "$root/usr/lib/systemd/system-preset"
