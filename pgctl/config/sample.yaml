@@ -187,6 +187,9 @@ bootstrap:
     # backup_retention: 1209600  # how far back you can restore from the first repository, rounded up to whole days
     # backup_second_retention: 1209600  # how far back you can restore from the second repository, rounded up to whole days
     # restore_test_interval: 604800  # the time between two restore tests; with 0 they run only on request
+    # pooler_reset: on  # let the pooler of `pgctl setup` reset a session after each transaction
+    # read_port_lag_check: on  # let the proxies' read port leave out standbys that are delayed or far behind
+    # read_port_affinity: on  # let the proxies' read port lead all sessions from one address to one standby
     # notify: null  # where alerts go, either to the webhook `url` or to the program `command`; `heartbeat` is a URL that is requested every minute
   initdb:
     - encoding: UTF8

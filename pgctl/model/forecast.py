@@ -152,7 +152,8 @@ def of_restart(
         else:
             steps.append(f"{member.name} will be restarted{condition}, and stream again.")
     problems = tuple(f"{name} {why}" for name, why in unready.items())
-    return Forecast("restart", tuple(steps), writes, f"Sessions on these servers will end. {NO_LOSS}", problems)
+    loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
+    return Forecast("restart", tuple(steps), writes, loss, problems)
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from pgctl.model.values.merge import merge_patch as merge_patch
 from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
+from pgctl.model.values.setting_types import Consent as Consent
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.values.setting_types import SyncMode as SyncMode
 
@@ -54,6 +55,9 @@ class Settings(NamedTuple):
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
     proxy: Proxy | None = None
+    pooler_reset: Consent = Consent.ON
+    read_port_lag_check: Consent = Consent.ON
+    read_port_affinity: Consent = Consent.ON
     witness_sites: Mapping[str, str] = MappingProxyType({})
     pair: Pair | None = None
 
@@ -250,6 +254,13 @@ TABLE: tuple[Setting, ...] = (
     ),
     Setting("ignore_slots", Kind.MATCHERS, "the replication slots that the agents must not drop"),
     Setting("proxy", Kind.PROXY, "the proxies that `pgctl setup --proxy` runs, with their hosts and the virtual address"),
+    Setting("pooler_reset", Kind.CONSENT, "let the pooler of `pgctl setup` reset a session after each transaction"),
+    Setting(
+        "read_port_lag_check", Kind.CONSENT, "let the proxies' read port leave out standbys that are delayed or far behind"
+    ),
+    Setting(
+        "read_port_affinity", Kind.CONSENT, "let the proxies' read port lead all sessions from one address to one standby"
+    ),
     Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
     Setting("witness_sites", Kind.SITES, "the site of each witness, which `pgctl join --witness --site` records"),
     Setting(
@@ -257,7 +268,7 @@ TABLE: tuple[Setting, ...] = (
     ),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}
-_SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC})
+_SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
 """Kinds whose value is one number or word."""
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from pgctl.model import inspection, upgrade_status
 from pgctl.primitives.units import show_list
+from pgctl.setup.proxy import behaviours
 from pgctl.upgrade import outdated
 from pgctl.verdict.checks import Check, Extension
 from pgctl.verdict.reading import Fact, Reading, Severity
@@ -44,6 +45,8 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Upgrade", note
     for fact in (*_agents(reading), *_servers(reading)):
         yield "Update", f"{fact.problem}: {fact.remedy}"
+    if reading.cluster is not None and behaviours.pending(reading.cluster.settings):
+        yield "Update", f"changes to the proxies wait for your consent: {reading.command('upgrade')}"
 
 
 _CANNOT_LOAD = "It may fail to load the new libraries, and a standby then cannot reconnect to its primary."

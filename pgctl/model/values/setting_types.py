@@ -21,6 +21,14 @@ class SyncMode(StrEnum):
     QUORUM = "quorum"
 
 
+class Consent(StrEnum):
+    """Whether a behaviour of a later release is in effect. While it is pending, it is off, and `upgrade` asks."""
+
+    OFF = "off"
+    ON = "on"
+    PENDING = "pending"
+
+
 class StandbyCluster(NamedTuple):
     """The remote primary that a standby cluster follows."""
 
@@ -64,6 +72,7 @@ class Kind(StrEnum):
     COUNT = "count"
     FLAG = "boolean"
     SYNC = "off, on or quorum"
+    CONSENT = "off, on or pending"
     STANDBY = "standby cluster"
     NOTIFY = "url or command"
     SLOTS = "slots"
@@ -132,12 +141,17 @@ def _flag(value: object) -> tuple[bool, str]:
     return parsed, ""
 
 
-def _sync_mode(value: object) -> tuple[SyncMode, str]:
-    if str(value).strip().lower() == SyncMode.QUORUM:
-        return SyncMode.QUORUM, ""
-    if (parsed := parse_bool(value)) is None:
-        raise ValueError(f"must be on, off or quorum, not {shown(value)}")
-    return SyncMode.ON if parsed else SyncMode.OFF, ""
+def _flag_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
+    """Returns the reader of an enumeration whose values are on, off and `third`."""
+
+    def reader(value: object) -> tuple[StrEnum, str]:
+        if str(value).strip().lower() == third:
+            return third, ""
+        if (parsed := parse_bool(value)) is None:
+            raise ValueError(f"must be on, off or {third}, not {shown(value)}")
+        return type(third)("on" if parsed else "off"), ""
+
+    return reader
 
 
 def _mapping(value: object) -> tuple[Mapping[str, object], str]:
@@ -241,7 +255,8 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.BYTES: _number(parse_bytes),
     Kind.COUNT: _number(parse_int),
     Kind.FLAG: _flag,
-    Kind.SYNC: _sync_mode,
+    Kind.SYNC: _flag_or(SyncMode.QUORUM),
+    Kind.CONSENT: _flag_or(Consent.PENDING),
     Kind.STANDBY: _standby,
     Kind.NOTIFY: _notify,
     Kind.SLOTS: _slots,

@@ -44,7 +44,7 @@ def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
             services.check(proxy)
     except PgctlError as error:
         return Standing(error.message, error.hint)._asdict()
-    return Standing(applied=standing.is_applied(proxy))._asdict()
+    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours())._asdict()
 
 
 def start(runner: LongCommands, _leads: Callable[[], bool]) -> None:

@@ -7,6 +7,7 @@ import click
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
+from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
@@ -96,7 +97,7 @@ def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
     name, address = proxy_host.identity(text)
     proxy = wanted.over(Proxy({name: address}))
     first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-    site = proxy_host.site(text, proxy, json_values.fields(first.get("postgresql")))
+    site = proxy_host.site(text, proxy, settings.read(first)[0])
     site = site._replace(superuser=(site.superuser[0], "PASSWORD"))
     return (*(file for each in programs.wanted(proxy) for file in programs.files(each, proxy, site, hosts.LAYOUT)), _START)
 
@@ -126,6 +127,8 @@ def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> No
 
     others = proxy_members.check(context, cluster, choose(before), name) if wanted != Wanted() else ()
     services.check(choose(before))
+    if name not in before.hosts:
+        proxy_members.warn_of_unknown_behaviours(context, cluster)
     if wanted.virtual_address and wanted.virtual_address != before.virtual_address:
         services.check_unused(wanted.virtual_address)
     worker = host.Worker(hosts.LAYOUT)
@@ -134,11 +137,10 @@ def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> No
         worker.run([_STOP, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
         cluster = proxy_host.change(context, cluster, choose)
         proxy = proxy_host.stored(cluster)
-        site = proxy_host.site(text, proxy, cluster.settings.postgresql, cluster.settings.pair)
-        services.apply(proxy, site, hosts.LAYOUT, context.clock.wall())
+        proxy_host.apply(context, cluster, text)
     finally:
         worker.run([_START])
-    proxy_members.wait(context, others)
+    proxy_members.wait(context, cluster.scope, others)
     if proxy.virtual_address:
         _wait_until_held(context, proxy.virtual_address)
     context.print_message(_describe(proxy))
@@ -152,7 +154,7 @@ def _take_back(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
         proxy_host.change(context, cluster, lambda _: Proxy())
     host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
     name = configuration.names(host.required_text(hosts.LAYOUT.configuration))[1]
-    proxy_members.wait(context, proxy_members.check(context, cluster, Proxy(), name))
+    proxy_members.wait(context, cluster.scope, proxy_members.check(context, cluster, Proxy(), name))
     context.print_message(f"{cluster.scope} has no proxies. `pgctl dsn --for libpq` prints how applications connect now.")
 
 

@@ -16,16 +16,16 @@ from pgctl.dcs import keys
 from pgctl.dcs.store import Applied
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
+from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
-from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, next_host
 from pgctl.setup.cli import hosts
-from pgctl.setup.proxy import access, programs, services, standing
-from pgctl.setup.proxy.programs import Site
+from pgctl.setup.proxy import access, behaviours, programs, services, standing
+from pgctl.setup.proxy.programs import Program, Site
 from pgctl.setup.proxy.takeover import CheckResults, Takeover
 
 _POLL_INTERVAL = Seconds(5.0)
@@ -34,21 +34,44 @@ _POLL_INTERVAL = Seconds(5.0)
 
 def stored(cluster: Cluster) -> Proxy:
     """Raises ConfigError if the settings are missing or wrong, which must not count as a wish for no proxies."""
-    if cluster.config is None:
-        raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
     try:
-        return proxy_setting.read(cluster.config.get("proxy") or {})
+        return proxy_setting.read(_config(cluster).get("proxy") or {})
     except ValueError as error:
         raise ConfigError(f"the setting proxy {error}", hint="Correct it by `pgctl edit-config`.") from error
 
 
+def _config(cluster: Cluster) -> Mapping[str, object]:
+    if cluster.config is None:
+        raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
+    return cluster.config
+
+
 def change(context: CommandContext, cluster: Cluster, changed: Callable[[Proxy], Proxy]) -> Cluster:
-    """Changes the setting, and returns the cluster with it. Hosts may do so at the same time, so the write compares."""
+    """Changes the setting, and returns the cluster with it. Raises PgctlError."""
+
+    def with_change(current: Cluster) -> Mapping[str, object]:
+        before = stored(current)
+        return access.with_proxy(_config(current), before, proxy_setting.read(changed(before)._asdict()))
+
+    return _write_settings(context, cluster, with_change)
+
+
+def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mapping[Program, str | None]) -> Cluster:
+    """Stores what these files of an earlier release lack, and returns the cluster with that. Raises PgctlError."""
+
+    def with_preserved(current: Cluster) -> Mapping[str, object]:
+        config = _config(current)
+        return {**config, **behaviours.to_preserve(config, files)}
+
+    return _write_settings(context, cluster, with_preserved)
+
+
+def _write_settings(context: CommandContext, cluster: Cluster, wanted: Callable[[Cluster], Mapping[str, object]]) -> Cluster:
+    """Stores the wanted settings if they differ. Hosts may do so at the same time, so the write compares."""
     deadline = context.deadline()
     while True:
-        before, config = stored(cluster), cluster.config or {}
-        document = access.with_proxy(config, before, proxy_setting.read(changed(before)._asdict()))
-        if document == config:
+        document = wanted(cluster)
+        if document == cluster.config:
             return cluster
         store = context.store(cluster.scope)
         written = store.write_config(document, expect=cluster.revision("config"), budget=context.budget())
@@ -56,7 +79,7 @@ def change(context: CommandContext, cluster: Cluster, changed: Callable[[Proxy],
         if isinstance(written, Applied):
             return cluster
         if context.clock.now() > deadline:
-            raise OutcomeUnknown("the setting proxy could not be changed", hint="Run the same command again.")
+            raise OutcomeUnknown("the settings of the proxies could not be changed", hint="Run the same command again.")
 
 
 @lru_cache(maxsize=1)  # `follow` asks every few seconds, and YAML is slow to parse
@@ -69,8 +92,8 @@ def identity(text: str) -> tuple[str, str]:
         raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
 
 
-def site(text: str, proxy: Proxy, for_all: Mapping[str, object], pair: Pair | None = None) -> Site:
-    """`text` is this host's configuration, and `for_all` the cluster's section `postgresql`."""
+def site(text: str, proxy: Proxy, settings: Settings) -> Site:
+    """`text` is this host's configuration, and `settings` are the cluster's."""
     own, interfaces, (name, address) = configuration.section(text, "postgresql"), services.read_interfaces(), identity(text)
     api = addresses.split(str(configuration.section(text, "restapi").get("connect_address")), configuration.REST_PORT)
     return Site(
@@ -80,9 +103,10 @@ def site(text: str, proxy: Proxy, for_all: Mapping[str, object], pair: Pair | No
         os.path.exists("/proc/net/if_inet6"),
         next_host.port_of(own),
         _superuser(own),
-        access.primary_rules({**for_all, **own}),
+        access.primary_rules({**settings.postgresql, **own}),
         api[1] if api else configuration.REST_PORT,
-        tuple(pair.proxy.hosts.items()) if pair and pair.proxy else (),
+        tuple(settings.pair.proxy.hosts.items()) if settings.pair else (),
+        settings,
     )
 
 
@@ -121,7 +145,8 @@ def follow(context: CommandContext) -> None:
             inputs = cluster.config, host.text_of(layout.certificate), host.text_of(layout.ca_certificate), _superuser(own)
             if inputs != applied:
                 with may_be_root:
-                    _apply(context, cluster, text)
+                    for unit in apply(context, cluster, text):
+                        context.print_message(f"{unit} has its new configuration")
             applied, problem = inputs, ""
             # A switchover changes many other keys, and the processor is needed elsewhere then.
             has_entered = identity(text)[0] in stored(cluster).hosts
@@ -154,12 +179,13 @@ def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:
     return change(context, cluster, lambda now: now._replace(hosts={**now.hosts, name: address}) if now.hosts else now)
 
 
-def _apply(context: CommandContext, cluster: Cluster, text: str) -> None:
-    proxy, name = stored(cluster), identity(text)[0]
+def apply(context: CommandContext, cluster: Cluster, text: str) -> tuple[str, ...]:
+    """Brings this host's proxies in line with the settings, and returns the units that were reloaded. Raises PgctlError."""
+    cluster = preserve_behaviours(context, cluster, {program: host.text_of(program.path) for program in programs.ALL})
+    proxy = stored(cluster)
+    name = identity(text)[0]
     if name not in proxy.hosts:
         context.warn(f"{name} is not in the setting proxy, so its proxies are stopped until its agent runs")
         services.stop(programs.ALL, hosts.LAYOUT)
-        return
-    here = site(text, proxy, cluster.settings.postgresql, cluster.settings.pair)
-    for unit in services.apply(proxy, here, hosts.LAYOUT, context.clock.wall()):
-        context.print_message(f"{unit} has its new configuration")
+        return ()
+    return services.apply(proxy, site(text, proxy, cluster.settings), hosts.LAYOUT, context.clock.wall())

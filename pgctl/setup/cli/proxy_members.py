@@ -14,7 +14,7 @@ from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Seconds, show_list
 from pgctl.rest import schema
 from pgctl.setup.cli import proxy_host
-from pgctl.setup.proxy import programs
+from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.standing import Standing
 
 _FOLLOW_WITHIN = 90.0
@@ -45,13 +45,44 @@ def _by_hint(failed: dict[str, Standing]) -> dict[str, list[str]]:
     return {each.hint: [name for name in failed if failed[name].hint == each.hint] for each in failed.values()}
 
 
-def wait(context: CommandContext, members: Sequence[Member]) -> None:
+def warn_of_unknown_behaviours(context: CommandContext, cluster: Cluster) -> None:
+    """Warns a new host if no other has this release. Only that stores in the settings how their proxies treat clients."""
+    proxy = proxy_host.stored(cluster)
+    is_stored = any(each.setting in (cluster.config or {}) for each in behaviours.ALL)
+    if proxy.hosts and not is_stored and not _knowing_behaviours(context, cluster):
+        context.warn(
+            "the other hosts run an earlier release, whose pooler and read port may treat clients differently. "
+            "Install this release there, and this host will do as they do"
+        )
+
+
+def wait_for_behaviours(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+    """Waits until the hosts' proxies have these behaviours, and warns of hosts that cannot say so. Raises PgctlError."""
+    members = _knowing_behaviours(context, cluster)
+    for name in sorted(proxy_host.stored(cluster).hosts.keys() - {each.name for each in members}):
+        context.warn(f"{name} does not say whether its proxies follow. They do so when its host is up and has this release")
+    wait(context, cluster.scope, members, names)
+
+
+def _knowing_behaviours(context: CommandContext, cluster: Cluster) -> list[Member]:
+    """Returns the members with proxies whose agents say which behaviours those have."""
+    proxy = proxy_host.stored(cluster)
+    members = [each for each in cluster.members if each.name in proxy.hosts]
+    answers = {each.member: json_values.fields(json_values.load(each.body)) for each in _ask(context, members, proxy)}
+    return [each for each in members if "behaviours" in answers[each.name]]
+
+
+def wait(context: CommandContext, scope: str, members: Sequence[Member], with_behaviours: Sequence[str] = ()) -> None:
     """Waits until these members run the proxies of the setting, and are in it. Raises PgctlError."""
+
+    def has_followed(result: MemberResult) -> bool:
+        standing = _standing(result) or Standing()
+        return standing.applied and set(with_behaviours) <= set(standing.behaviours)
+
     deadline = context.deadline(_FOLLOW_WITHIN)
     while members:
-        proxy = proxy_host.stored(context.read_cluster(journal=False))
-        results = _ask(context, members, proxy)
-        late = ", ".join(each.member for each in results if not (_standing(each) or Standing()).applied)
+        proxy = proxy_host.stored(context.read_cluster(scope, journal=False))
+        late = ", ".join(each.member for each in _ask(context, members, proxy) if not has_followed(each))
         if not late:
             context.print_message(f"The change has been applied on {show_list([each.name for each in members])} too.")
             return

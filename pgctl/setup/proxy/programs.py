@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model import addresses
+from pgctl.model.settings import Consent, Settings
 from pgctl.model.values.proxy import (
     HEALTH_PORT,
     MEMBER_PORT,
@@ -76,6 +77,8 @@ class Site(NamedTuple):
     rest_port: int = REST_PORT
     partner_hosts: tuple[tuple[str, str], ...] = ()
     """Names and addresses of a paired cluster's hosts. The primary may be there; readers stay at this site."""
+    settings: Settings = Settings()
+    """The cluster's settings, for the `behaviours` that they turn on."""
 
 
 def wanted(proxy: Proxy) -> tuple[Program, ...]:
@@ -126,6 +129,8 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
     def checks(hosts: Mapping[str, str]) -> str:
         return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
 
+    read_check = f"{READ_CHECK}&" if site.settings.read_port_lag_check is Consent.ON else "/replica?"
+    read_balance = READ_BALANCE if site.settings.read_port_affinity is Consent.ON else "    balance leastconn"
     tls = f"ssl {ca} crt {layout.certificate}"
     agents = "\n".join(_way_to_agent(name, host, site.rest_port, tls) for name, host in everywhere.items())
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
@@ -178,7 +183,7 @@ backend is_primary
     {checks(everywhere)}
 
 backend is_standby
-    {_held_check(f"{READ_CHECK}&")}
+    {_held_check(read_check)}
     default-server inter 1s rise 1 fall 3
     {checks(proxy.hosts)}
 
@@ -241,7 +246,7 @@ backend pooled
     {_NOBODY} no-ssl
 
 backend standbys
-{READ_BALANCE}
+{read_balance}
     server _primary {_SOCKETS}/primary send-proxy-v2 backup
     {hop} on-marked-down shutdown-sessions
     {servers(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
@@ -338,6 +343,13 @@ _AUTH_QUERY = (
 )
 """A superuser runs it in the client's database, whose owner chooses the search path: so every name is qualified."""
 
+_RESET = """\
+# Nothing that a client leaves in a session may reach the next one: PHP's PDO, for one, gives the prepared statements of
+# all its processes the same names, and would run another client's. The same goes for SET and temporary tables.
+server_reset_query = DISCARD ALL
+server_reset_query_always = 1
+"""
+
 _LOCAL = """\
 # Your own settings for this host's PgBouncer. After a change: systemctl reload pgctl-pgbouncer
 # They continue the section [pgbouncer]. Do not name it again: that would reset all its settings.
@@ -347,6 +359,7 @@ max_client_conn = 2000
 
 
 def _pgbouncer(site: Site, layout: Layout) -> str:
+    reset = _RESET if site.settings.pooler_reset is Consent.ON else ""
     return f"""\
 {_HEAD}[databases]
 * = host={_SOCKETS} port={WRITE_PORT}
@@ -356,10 +369,7 @@ listen_addr = *
 listen_port = {POOLER_PORT}
 unix_socket_dir =
 pool_mode = transaction
-# Nothing that a client leaves in a session may reach the next one: PHP's PDO, for one, gives the prepared statements of
-# all its processes the same names, and would run another client's. The same goes for SET and temporary tables.
-server_reset_query = DISCARD ALL
-server_reset_query_always = 1
+{reset}\
 ignore_startup_parameters = extra_float_digits
 log_connections = 0
 log_disconnections = 0

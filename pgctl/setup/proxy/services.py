@@ -17,7 +17,7 @@ from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, host, renewal
-from pgctl.setup.proxy import programs, standing
+from pgctl.setup.proxy import behaviours, programs, standing
 from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl
 
@@ -140,7 +140,7 @@ def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...
             steps.insert(0, systemctl("disable", "--now", program.name))
         read = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
         changed += _load(program.unit, programs.files(program, proxy, site, layout), read, steps, layout)
-    _as_root([standing.applied_file(proxy)])
+    _as_root([standing.behaviours_file(behaviours.turned_on(site.settings)), standing.applied_file(proxy)])
     return changed
 
 

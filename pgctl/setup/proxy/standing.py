@@ -1,6 +1,7 @@
 """How far this host is with the cluster's choice of proxies. Its agent and its follower both judge that here."""
 
 import os
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
@@ -11,6 +12,7 @@ from pgctl.setup.proxy.programs import DIRECTORY
 from pgctl.setup.steps import File
 
 _APPLIED = f"{DIRECTORY}/.applied"
+_BEHAVIOURS = f"{DIRECTORY}/.behaviours"
 
 
 class Standing(NamedTuple):
@@ -22,6 +24,8 @@ class Standing(NamedTuple):
     abstains: str = ""
     """Why it does not follow the setting at all, after its name in a sentence."""
     applied: bool = False
+    behaviours: tuple[str, ...] = ()
+    """The names of the `behaviours` with which its proxies run."""
 
 
 def removed_file(layout: Layout) -> str:
@@ -48,3 +52,13 @@ def is_applied(proxy: Proxy) -> bool:
         return host.text_of(_APPLIED) == applied_file(proxy).text if proxy.hosts else not has_follower()
     except PgctlError:
         return False
+
+
+def behaviours_file(names: Sequence[str]) -> File:
+    """Returns the file that root writes beside `applied_file`, whose text the agents of earlier releases compare."""
+    return File(_BEHAVIOURS, "".join(f"{name}\n" for name in names), 0o644)
+
+
+def read_behaviours() -> tuple[str, ...]:
+    """Returns the behaviours that are known to be in effect. Raises PgctlError."""
+    return tuple((host.text_of(_BEHAVIOURS) or "").split())

@@ -17,7 +17,8 @@ from pgctl.model.forecast import Forecast
 from pgctl.model.upgrade import BACK
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
-from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, read, rollback
+from pgctl.setup.proxy import behaviours
+from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, proxies, read, rollback
 from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
@@ -74,6 +75,9 @@ def upgrade(
     The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
     standby. An agent that runs another release of pgctl than is installed restarts with its server. If `pgctl setup` made
     the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the next one continues it.
+
+    If a release changes the proxies in a way that clients can notice, the command names that, and asks separately.
+    --force agrees to that too.
 
     With --to the cluster gets a later major version. --check lists the blockers, and exits with status 1 if there are any.
     """
@@ -220,23 +224,30 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
     plan = minor.Plan((), ()) if done else plan
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
     context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))
-    if done and not etcd.waiting(etcd_hosts):
+    context.print_message(*proxies.describe_pooler_users(context, cluster))
+    has_restarts = not done or bool(etcd.waiting(etcd_hosts))
+    changes = behaviours.pending(cluster.settings)
+    if not has_restarts and not changes:
         context.print_message("Nothing to do: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
     expected = minor.of_plan(cluster, plan, installed)
     expected = expected._replace(steps=(*expected.steps, *etcd.steps(etcd_hosts)))
     if check:
+        expected = expected._replace(steps=(*expected.steps, *proxies.steps(changes)))
         return context.print_output(forecast.render(cluster.scope, expected))
     if plan.blockers:
         raise RequestRefused(
             "nothing was restarted", detail="; ".join(plan.blockers), hint="All members must be healthy: `pgctl doctor`."
         )
-    if not force:
+    if has_restarts and not force:
         context.print_message(*expected.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
+    changes_proxies = bool(changes) and proxies.ask_consent(context, changes, force=force)
     results = minor.run(context, cluster, installed, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
         results += etcd.run(context, cluster)
+    if changes_proxies and member_operations.exit_code(results) is ExitCode.DONE:
+        proxies.turn_on(context, cluster.scope, changes)
     return context.print_output(member_operations.render(results, already_printed=True))
 
 

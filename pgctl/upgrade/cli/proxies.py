@@ -1,0 +1,87 @@
+"""Says who uses the pooler, and turns on the behaviours of the proxies that have waited for the operator's consent."""
+
+from collections.abc import Sequence
+
+from pgctl.cli import session
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.output import prompt
+from pgctl.cli.session import Login, Session, SqlError
+from pgctl.model.cluster import Cluster
+from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from pgctl.primitives.errors import UsageError
+from pgctl.primitives.units import show_list
+from pgctl.setup.cli import proxy_members
+from pgctl.setup.proxy.behaviours import Behaviour
+
+_CONSOLE = "pgbouncer"
+_ANSWER_WITHIN = 5.0
+
+
+def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
+    """Asks each pooler for its databases and roles, and returns what their owners must know."""
+    proxy = cluster.settings.proxy
+    if proxy is None or not proxy.pooler:
+        return ()
+    login = session.agent_login(context, _CONSOLE)
+    users: set[tuple[str, str]] = set()
+    unknown = []
+    for name, address in proxy.hosts.items():
+        try:
+            users |= read_pooler_users(address, POOLER_PORT, login)
+        except SqlError as error:
+            unknown.append(f"  unknown for the pooler of {name}: {error.message.rpartition('failed: ')[2]}")
+    if unknown and not login.username:
+        unknown.append("  The poolers answer this command only as root on a member's host.")
+    listed = [*(f'  database "{database}", role "{role}"' for database, role in sorted(users)), *unknown]
+    return (
+        f"Earlier releases printed connection strings for the pooler (port {POOLER_PORT}) by default. There a session loses "
+        "its isolation level, role, search_path, advisory locks and temporary tables without an error, which can change "
+        "results. Unless an application is made for transaction pooling, give it the string that `pgctl dsn --for DRIVER` "
+        f"prints now (port {WRITE_PORT}).",
+        "These use the pooler now, or did recently:" if listed else "No application uses the pooler now.",
+        *listed,
+    )
+
+
+def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]]:
+    """Returns the database and role of each pool. PgBouncer keeps a pool for an hour or more after use. Raises SqlError."""
+    with Session(host, port, login) as console:
+        answer = console.run("SHOW POOLS", _ANSWER_WITHIN)
+    users = set()
+    for row in answer.rows:
+        pool = dict(zip(answer.columns, row, strict=True))
+        # PgBouncer looks up passwords as the superuser, in a pool of each database.
+        is_own = pool["user"] == login.username and not (pool["cl_active"] or pool["cl_waiting"])
+        if pool["database"] != _CONSOLE and not is_own:
+            users.add((str(pool["database"]), str(pool["user"])))
+    return users
+
+
+def steps(changes: Sequence[Behaviour]) -> tuple[str, ...]:
+    return tuple(f"{each.setting}: {each.effect}" for each in changes)
+
+
+def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force: bool) -> bool:
+    """Names the changes, and returns whether to make them. Without a yes the rest of the upgrade continues."""
+    context.print_message("This release has changes to the proxies that clients can notice:")
+    context.warn(*steps(changes))  # which --quiet does not hide
+    try:
+        if not force:
+            prompt.confirm("Change the proxies?")
+    except (prompt.Declined, UsageError):
+        context.print_message(
+            "The proxies stay as they are, and `pgctl upgrade` will ask again. "
+            "To decide on one change, run `pgctl edit-config -s NAME=on`, or `NAME=off`."
+        )
+        return False
+    return True
+
+
+def turn_on(context: CommandContext, scope: str, changes: Sequence[Behaviour]) -> None:
+    """Changes the settings, and waits until the hosts' proxies have followed. Raises PgctlError."""
+    cluster = context.read_cluster(scope)
+    names = [each.setting for each in changes]
+    settings_operations.change(context, cluster, dict.fromkeys(names, True), "a change of the proxies")
+    context.print_message(f"The cluster's settings have {show_list(names)} turned on now.")
+    proxy_members.wait_for_behaviours(context, cluster, names)

@@ -1,0 +1,78 @@
+"""A new release keeps what clients know of the proxies. `released` has their files as the code of two commits wrote them."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from pgctl.cli.context import CommandContext, GlobalOptions
+from pgctl.config.layout import Layout
+from pgctl.model import settings
+from pgctl.rest import schema
+from pgctl.setup.cli import proxy_host, proxy_members
+from pgctl.setup.proxy import behaviours, programs
+from pgctl.setup.proxy.programs import HAPROXY, KEEPALIVED, PGBOUNCER
+from pgctl.setup.proxy.standing import Standing
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.setup.test_setup_proxy import SITE, THREE
+
+PENDING = {"pooler_reset": "pending", "read_port_lag_check": "pending", "read_port_affinity": "pending"}
+
+
+def released(commit):
+    return {program: (Path(__file__).parent / "released" / commit / program.file).read_text() for program in programs.ALL}
+
+
+def written(config):
+    site = SITE._replace(settings=settings.read(config)[0])
+    return {program: programs.files(program, THREE, site, Layout())[-1].text for program in programs.ALL}
+
+
+def test_the_files_of_the_last_release_stay_as_they_are():
+    """If this fails, ask whether a client can notice the difference. Then it needs a row in `behaviours`."""
+    before = released("ed2ee920")
+    assert written(behaviours.to_preserve({}, before)) == before
+
+
+def test_a_release_without_the_reset_keeps_its_pooler_and_its_read_port():
+    before = released("75429110")
+    assert behaviours.to_preserve({}, before) == PENDING
+    after = written(PENDING)
+    assert (after[PGBOUNCER], after[KEEPALIVED]) == (before[PGBOUNCER], before[KEEPALIVED])
+    assert "balance leastconn" in after[HAPROXY] and "uri /replica?wait=" in after[HAPROXY]
+
+
+@pytest.mark.parametrize("name", PENDING)
+@pytest.mark.parametrize("value", [None, "ture", "pending"])
+def test_a_setting_that_is_lost_or_misspelt_is_no_consent(name, value):
+    assert behaviours.to_preserve({name: value}, written({name: "off"})) == {name: "pending"}
+
+
+def test_a_decision_stands_and_a_new_host_has_nothing_to_preserve():
+    decided = {"pooler_reset": True, "read_port_lag_check": "off", "read_port_affinity": "ON"}
+    assert behaviours.to_preserve(decided, released("75429110")) == {}
+    assert behaviours.to_preserve({}, dict.fromkeys(programs.ALL)) == {}
+
+
+@pytest.fixture
+def prod_and_context(tmp_path):
+    with closing(FakeCluster(tmp_path)) as prod, closing(CommandContext()) as context:
+        prod.create({"proxy": {"hosts": {"a": "192.0.2.1"}}})
+        context.options = GlobalOptions(config_file=str(prod.config))
+        yield prod, context
+
+
+def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_context):
+    prod, context = prod_and_context
+    outdated = context.read_cluster(journal=False)
+    prod.put("config", {"ttl": 40, "pooler_reset": True})
+    cluster = proxy_host.preserve_behaviours(context, outdated, released("75429110"))
+    assert cluster.config == prod.get("config") == {**PENDING, "ttl": 40, "pooler_reset": True}
+
+
+@pytest.mark.parametrize(("answer", "warns"), [({"applied": True}, True), (Standing(applied=True)._asdict(), False)])
+def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context, answer, warns, capsys):
+    prod, context = prod_and_context
+    prod.agent("a").answers["POST", schema.PROXY_CHECK] = (200, answer)
+    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
+    assert ("may treat clients differently" in capsys.readouterr().err) is warns
