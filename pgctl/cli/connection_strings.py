@@ -113,6 +113,8 @@ def _rails(to: Destination) -> str:
     login = {"adapter": "postgresql", "database": to.database, "username": to.username, "password": to.password}
     settings = _given(login) | _host_lists(to) | _libpq_options(to)
     settings["connect_timeout"] = max(2, to.connect_timeout) + to.silence_timeout * (len(to.places) - 1)
+    if to.pooled:
+        settings["prepared_statements"] = False
     # Rails runs the file through ERB before it reads it as YAML, so "<%" must not appear in it.
     values = {name: json.dumps(value, ensure_ascii=False).replace("<", "\\u003c") for name, value in settings.items()}
     return "\n".join(("production:", *(f"  {name}: {value}" for name, value in values.items())))
@@ -240,20 +242,6 @@ DRIVERS: Mapping[str, Callable[[Destination], str]] = {
 }
 """Each raises UsageError if the driver cannot reach the destination."""
 
-NEED_SESSIONS: Mapping[str, str] = {
-    "psycopg": "psycopg 3 keeps prepared statements in its session, unless it is given prepare_threshold=None",
-    "sqlalchemy": "SQLAlchemy may use psycopg 3, which keeps prepared statements in its session",
-    "rails": "Rails keeps prepared statements and settings in its session, and reads intervals as nil without the latter",
-    "pdo": "PDO keeps prepared statements in its session, unless it is given PDO::ATTR_EMULATE_PREPARES",
-    "asyncpg": "asyncpg keeps prepared statements in its session",
-}
-"""The drivers that no string can make work through the pooler, each with the reason."""
-
-_THROUGH_POOLER = {
-    "libpq": "The pooler keeps no prepared statements between transactions. For psycopg 3, PDO or Rails, name that with "
-    "--for; for another program that prepares statements, add --no-pooler.",
-    "node": "The pooler keeps no prepared statements between transactions, so give no query a `name`.",
-}
 _BESIDE = {
     "node": "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000.",
     "asyncpg": "Beside the string set command_timeout: only that ends the wait for a lost host.",
@@ -283,8 +271,6 @@ def remarks(driver: str, to: Destination) -> Iterator[str]:
         yield _BESIDE[driver]
     if driver == "asyncpg" and len(to.places) > 1:
         yield _ASYNCPG_HOSTS
-    if to.pooled and driver in _THROUGH_POOLER:
-        yield _THROUGH_POOLER[driver]
     if to.short_timeouts and driver in _SHORT_COSTS:
         yield _SHORT_COSTS[driver]
     if to.short_timeouts:

@@ -39,6 +39,15 @@ class Client {
                 return "done";
             }
         }
+        if (words[0].equals("serializable")) {
+            connection.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE);
+            return "done";
+        }
+        if (words[0].equals("sql")) {
+            try (PreparedStatement statement = connection.prepareStatement(String.join(" ", words).substring("sql ".length()))) {
+                return statement.execute() && statement.getResultSet().next() ? statement.getResultSet().getString(1) : "done";
+            }
+        }
         try (PreparedStatement sleep = connection.prepareStatement("SELECT pg_sleep(60)")) {
             new Thread(() -> cancelAtNextLine(sleep)).start();
             sleep.execute();

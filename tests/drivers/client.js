@@ -11,6 +11,7 @@ const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 const commands = {
     read: async (table, key) => (await pool.query(`SELECT name FROM ${table} WHERE id = $1`, [key])).rows[0].name,
     write: (name) => pool.query("INSERT INTO written (name) VALUES ($1)", [name]).then(() => "done"),
+    sql: async (...words) => (await pool.query({ text: words.join(" "), rowMode: "array" })).rows[0]?.[0] ?? "done",
     sleep: async () => {
         const client = await pool.connect();
         lines.next().then(() => new Client({ connectionString }).cancel(client, client.activeQuery));

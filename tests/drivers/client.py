@@ -6,6 +6,7 @@ It runs in the virtual environment of scripts/drivers.sh.
 # ruff: noqa: T201 - its answers are what it prints
 
 import asyncio
+import os
 import sys
 import threading
 from contextlib import suppress
@@ -13,17 +14,26 @@ from functools import cache
 from importlib import import_module
 
 SLEEP = "SELECT pg_sleep(60)"
+AS_ADVISED = bool(os.environ.get("AS_ADVISED"))
+OF_PSYCOPG = {"prepare_threshold": None} if AS_ADVISED else {}
 
 
 def cancel_at_next_line(cancel):
     threading.Thread(target=lambda: (sys.stdin.readline(), cancel()), daemon=True).start()
 
 
+def first_value(connection, words):
+    with connection.cursor() as cursor:
+        cursor.execute(" ".join(words))
+        return cursor.description and cursor.fetchone()[0]
+
+
 class Libpq:
-    module = "psycopg2"
+    def connect(self, configuration):
+        return import_module("psycopg2").connect(configuration)
 
     def __init__(self, configuration):
-        self.connection = import_module(self.module).connect(configuration)
+        self.connection = self.connect(configuration)
         self.connection.autocommit = True
 
     def read(self, table, key):
@@ -34,6 +44,9 @@ class Libpq:
     def write(self, name):
         self.connection.cursor().execute("INSERT INTO written (name) VALUES (%s)", (name,))
 
+    def sql(self, *words):
+        return first_value(self.connection, words)
+
     def sleep(self):
         cancel_at_next_line(self.connection.cancel)
         self.connection.cursor().execute(SLEEP)
@@ -43,13 +56,14 @@ class Libpq:
 
 
 class Psycopg(Libpq):
-    module = "psycopg"
+    def connect(self, configuration):
+        return import_module("psycopg").connect(configuration, **OF_PSYCOPG)
 
 
 class SqlAlchemy:
     def __init__(self, configuration):
         self.sqlalchemy = import_module("sqlalchemy")
-        self.engine = self.sqlalchemy.create_engine(configuration)
+        self.engine = self.sqlalchemy.create_engine(configuration, connect_args=OF_PSYCOPG)
 
     def read(self, table, key):
         with self.engine.begin() as connection:
@@ -58,6 +72,11 @@ class SqlAlchemy:
     def write(self, name):
         with self.engine.begin() as connection:
             connection.execute(self.sqlalchemy.text("INSERT INTO written (name) VALUES (:name)"), {"name": name})
+
+    def sql(self, *words):
+        with self.engine.begin() as connection:
+            result = connection.exec_driver_sql(" ".join(words))
+            return result.returns_rows and result.scalar()
 
     def sleep(self):
         with self.engine.begin() as connection:
@@ -85,6 +104,9 @@ class Django:
     def write(self, name):
         django_model("written").objects.create(name=name)
 
+    def sql(self, *words):
+        return first_value(self.connection, words)
+
     def sleep(self):
         with self.connection.cursor() as cursor:
             cancel_at_next_line(self.connection.connection.cancel)
@@ -105,13 +127,17 @@ class Asyncpg:
     run = asyncio.new_event_loop().run_until_complete
 
     def __init__(self, configuration):
-        self.connection = self.run(import_module("asyncpg").connect(configuration, command_timeout=30))
+        options = {"statement_cache_size": 0} if AS_ADVISED else {}
+        self.connection = self.run(import_module("asyncpg").connect(configuration, command_timeout=30, **options))
 
     def read(self, table, key):
         return self.run(self.connection.fetchval(f"SELECT name FROM {table} WHERE id = $1", key))
 
     def write(self, name):
         self.run(self.connection.execute("INSERT INTO written (name) VALUES ($1)", name))
+
+    def sql(self, *words):
+        return self.run(self.connection.fetchval(" ".join(words)))
 
     def sleep(self):
         async def cancelled():

@@ -16,6 +16,8 @@ while (line = $stdin.gets)
     when "write"
       models["written"].create!(name: words[0])
       puts "done"
+    when "sql"
+      puts ActiveRecord::Base.connection.select_value(words.join(" ")) || "done"
     when "sleep"
       driver = ActiveRecord::Base.connection.raw_connection
       Thread.new { $stdin.gets && driver.cancel }

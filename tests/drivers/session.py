@@ -6,6 +6,10 @@ again for the next command.
     read TABLE ID    prints that row's name, by a prepared statement wherever the driver makes one
     write NAME       inserts a row into the table `written`, and prints "done"
     sleep            runs a query of a minute, and has the driver cancel it when the next line arrives
+    sql STATEMENT    runs it in a transaction of its own, and prints its first value, or "done"
+    serializable     only with JDBC: sets that isolation level by the driver's own method
+
+If the variable AS_ADVISED is set, it passes the options to its driver that `pgctl dsn --pooler` names.
 """
 
 import os
@@ -27,7 +31,9 @@ CREATE TABLE written (id serial PRIMARY KEY, name text)
 """
 SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 IN_CI = ("libpq", "psycopg", "django", "sqlalchemy", "asyncpg", "pdo")
-ALL = (*IN_CI, "rails", "jdbc", "node")
+ALL = (*IN_CI, "rails", "jdbc", "node", "pgx")
+AS_ADVISED = ("env", "AS_ADVISED=1")
+"""The launcher for a client of the pooler."""
 
 
 def installed() -> Path | None:
@@ -48,6 +54,7 @@ def _command(driver: str) -> list[object]:
             place / "debian/usr/share/java/postgresql.jar",
             HERE / "Client.java",
         ],
+        "pgx": [place / "go/client"],
         "node": ["env", f"NODE_PATH={place}/debian/usr/share/nodejs", "node", HERE / "client.js"],
     }.get(driver, [place / "python/bin/python", HERE / "client.py", driver])
 
@@ -103,6 +110,37 @@ def unexpected_reads(clients: Sequence[Client]) -> list[str]:
 
     with ThreadPoolExecutor(len(clients)) as threads:
         return [answer for answers in threads.map(read, range(len(clients))) for answer in answers]
+
+
+_STATE = {
+    "isolation level": (
+        "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+        "current_setting('transaction_isolation') = 'serializable'",
+    ),
+    "role": ("SET ROLE pg_read_all_data", "current_user = 'pg_read_all_data'"),
+    "search_path": ("SET search_path = tenant", "current_setting('search_path') = 'tenant'"),
+    "advisory lock": (
+        "DO 'BEGIN PERFORM pg_advisory_lock(pg_backend_pid()); END'",
+        "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())",
+    ),
+    "temporary table": ("CREATE TEMPORARY TABLE basket ()", "to_regclass('pg_temp.basket') IS NOT NULL"),
+    "prepared statement": ("PREPARE mine AS SELECT", "EXISTS (SELECT FROM pg_prepared_statements WHERE name = 'mine')"),
+}
+"""For each kind of session state, the statement that makes it, and a condition that holds while it lasts."""
+STATE = tuple(_STATE)
+
+
+def lost_state(client: Client) -> tuple[str, ...]:
+    """Gives the session each kind of state, and returns those that later transactions lack.
+
+    The client's role must be a member of pg_read_all_data.
+    """
+    for kind, (statement, _) in _STATE.items():
+        answer = client.ask("serializable" if (client.driver, kind) == ("jdbc", "isolation level") else f"sql {statement}")
+        assert answer == "done", (client.driver, answer)
+    answers = {kind: client.ask(f"sql SELECT ({condition})::text") for kind, (_, condition) in _STATE.items()}
+    assert set(answers.values()) <= {"true", "false"}, (client.driver, answers)
+    return tuple(kind for kind, answer in answers.items() if answer == "false")
 
 
 def cancel_a_query(client: Client, wait_for_sleepers: Callable[[int], object]) -> None:

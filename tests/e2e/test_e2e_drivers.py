@@ -4,6 +4,7 @@ tests/hosts/test_drivers.py tries all drivers through the proxies, also in a swi
 """
 
 import getpass
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
@@ -15,10 +16,12 @@ import pytest
 from pgctl.cli import connection_strings
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.demo.plan import SUPERUSER
+from pgctl.cli.session import Login
 from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import Proxy
 from pgctl.setup import ca, host
 from pgctl.setup.proxy import programs
+from pgctl.upgrade.cli import proxies
 from tests.balancer import PGBOUNCER, needs_pgbouncer
 from tests.contract.services import free_ports
 from tests.drivers import session
@@ -70,12 +73,12 @@ def connect(cluster: Cluster, to: Destination) -> psycopg2.extensions.connection
     return connection
 
 
-def try_driver(cluster: Cluster, driver: str, configuration: str) -> None:
+def try_driver(cluster: Cluster, driver: str, configuration: str, launcher: tuple[str, ...] = ()) -> None:
     def wait_for_sleepers(count: int) -> None:
         cluster.wait(f"{count} queries sleep", lambda: cluster.query(cluster.names[0], session.SLEEPERS) == [(count,)], 30)
 
     with ExitStack() as stack:
-        clients = session.start(stack, 2, driver, configuration, cluster.plan.passwords["superuser"])
+        clients = session.start(stack, 2, driver, configuration, cluster.plan.passwords["superuser"], launcher)
         assert session.unexpected_reads(clients) == [], driver
         assert clients[0].ask(f"write {driver}") == "done", driver
         if driver != "pdo":
@@ -91,10 +94,10 @@ def test_each_driver_finds_the_primary_among_several_hosts(cluster: Cluster) -> 
 
 @needs_pgbouncer
 def test_no_client_of_the_pooler_gets_the_rows_of_another(cluster: Cluster, pooler: Destination) -> None:
-    for driver in sorted({*session.IN_CI} - connection_strings.NEED_SESSIONS.keys()):
-        try_driver(cluster, driver, connection_strings.DRIVERS[driver](pooler))
+    for driver in session.IN_CI:
+        try_driver(cluster, driver, connection_strings.DRIVERS[driver](pooler), session.AS_ADVISED)
 
-    with ExitStack() as stack:  # pgctl prints no such string
+    with ExitStack() as stack:  # against the advice
         string = connection_strings.DRIVERS["pdo"](pooler)
         first, second = session.start(stack, 2, "pdo", string, cluster.plan.passwords["superuser"])
         for client, row in [(first, "orders 1"), (second, "people 1")] * 3:
@@ -106,3 +109,34 @@ def test_no_client_of_the_pooler_gets_the_rows_of_another(cluster: Cluster, pool
         first.cursor().execute("CREATE TEMPORARY TABLE people AS TABLE public.orders")
         cursor.execute("SELECT orders.name, people.name FROM orders JOIN people USING (id) WHERE id = 1")
         assert cursor.fetchall() == [("orders 1", "people 1")]
+
+
+@needs_pgbouncer
+def test_a_session_keeps_its_state_unless_the_pooler_was_asked_for(cluster: Cluster, pooler: Destination) -> None:
+    cluster.pgctl("edit-config", "--force", "-s", f"proxy={{hosts: {{{cluster.names[0]}: 127.0.0.1}}, pooler: true}}")
+    ports_here = {"5000": cluster.plan.nodes[0].port, "6432": pooler.places[0][1]}
+
+    def lost_with(driver: str, *options: str) -> tuple[str, ...]:
+        printed = cluster.pgctl("dsn", "--for", driver, "--database", "postgres", "--username", SUPERUSER, *options).stdout
+        string = re.sub("5000|6432", lambda port: str(ports_here[port[0]]), printed, count=1)
+        launcher = session.AS_ADVISED if options else ()
+        with session.Client(driver, string, cluster.plan.passwords["superuser"], launcher) as client:
+            return session.lost_state(client)
+
+    for driver in session.IN_CI:
+        assert lost_with(driver) == (), driver
+        assert lost_with(driver, "--pooler") == session.STATE, driver
+
+
+@needs_pgbouncer
+def test_the_users_of_the_pooler_are_found_also_between_their_sessions(cluster: Cluster, pooler: Destination) -> None:
+    password = cluster.plan.passwords["superuser"]
+    cluster.query(cluster.names[0], f"CREATE ROLE shop LOGIN PASSWORD '{password}'")
+
+    def users() -> set[tuple[str, str]]:
+        return proxies.read_pooler_users(*pooler.places[0], Login(SUPERUSER, password, "pgbouncer"))
+
+    connect(cluster, pooler._replace(database="template1", username="shop")).close()
+    assert users() == {("template1", "shop")}
+    with closing(connect(cluster, pooler)):
+        assert users() == {("template1", "shop"), ("postgres", SUPERUSER)}

@@ -29,9 +29,9 @@ class Drivers:
         share = self._share
         java = f"java -XX:TieredStopAtLevel=1 -cp {share}/java/postgresql.jar"
         commands = {
-            "psql": _PSQL.format(place=place, string=self.string("libpq --no-pooler")),
-            "jdbc": f"{java} {_PROGRAMS}/Writer.java '{self.string('jdbc')}' {place}",
-            "node": f"NODE_PATH={share}/nodejs node {_PROGRAMS}/writer.js '{self.string('node')}' {place}",
+            "psql": _PSQL.format(place=place, string=self.string("libpq")),
+            "jdbc": f"{java} {_PROGRAMS}/Writer.java '{self.string('jdbc --pooler')}' {place}",
+            "node": f"NODE_PATH={share}/nodejs node {_PROGRAMS}/writer.js '{self.string('node --pooler')}' {place}",
         }
         for driver, command in commands.items():
             with (place / f"commits-{driver}").open("w") as commits, (place / f"errors-{driver}").open("w") as errors:

@@ -142,7 +142,7 @@ class Stage:
         holders = self.holders()
         errors = [self.drivers.errors(driver) for driver in ("jdbc", "node")]
         (self.place / "load.sql").write_text("insert into load values (1)\n")
-        pgbench = f"pgbench -n -f {self.place}/load.sql -c 10 -R 500 -T 12 '{self.drivers.string('libpq')}'"
+        pgbench = f"pgbench -n -f {self.place}/load.sql -c 10 -R 500 -T 12 '{self.drivers.string('libpq --pooler')}'"
         load = self.hosts.spawn(f"{pgbench} >{self.place}/pgbench 2>&1")
         time.sleep(2)  # The load runs for a while before the switchover, and after it.
         host.run("pgctl switchover --force")

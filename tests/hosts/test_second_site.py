@@ -103,7 +103,7 @@ def create(sites):
         host.join(line)
     sites.await_ready()
     assert "pgctl_pair_lag_seconds" in db1.with_role("Leader").run(_METRICS)
-    for name, option in (("pooled", ""), ("direct", "--no-pooler")):
+    for name, option in (("pooled", "--pooler"), ("direct", "")):
         url = db1.run(f"pgctl dsn --for libpq --database shop --username shop {option}").replace(
             "shop@", f"shop:{password}@"
         )

@@ -104,7 +104,7 @@ class Stage:
             self.give_clients_the_ca()
             self.make_tables()
         dsn = f"pgctl dsn --for libpq --database shop --username shop --sslrootcert {self.outside}/ca.crt"
-        for option, port in ("", "6432"), ("--no-pooler", "5000"):
+        for option, port in ("--pooler", "6432"), ("", "5000"):
             text = hosts.run("db1", f"{dsn} {option} 2>/dev/null").strip()
             if port not in text or "verify-full" not in text:
                 raise Failed(f"this string is not for port {port} and verify-full: {text}")

@@ -80,18 +80,19 @@ def test_short_timeouts_leave_a_single_proxy_time_to_find_the_primary(prod):
 @pytest.mark.parametrize(
     ("words", "has", "lacks"),
     [
-        (("libpq",), "@192.0.2.50:6432/shop?sslmode=require&connect_timeout=10&", "target_session_attrs"),
+        (("libpq",), "@192.0.2.50:5000/shop?sslmode=require&connect_timeout=10&", "target_session_attrs"),
         (("libpq", "-r", "replica"), "@192.0.2.50:5001/", "target_session_attrs"),
         (("libpq", "--sslrootcert", "/my ca.crt"), "sslmode=verify-full&sslrootcert=/my%20ca.crt&", "require"),
-        (("jdbc",), "prepareThreshold=0", "targetServerType"),
+        (("jdbc", "--pooler"), "prepareThreshold=0", "targetServerType"),
         (("jdbc", "--no-pooler"), "//192.0.2.50:5000/", "prepareThreshold"),
-        (("django",), "'PORT': '6432',\n        'DISABLE_SERVER_SIDE_CURSORS': True", "target_session_attrs"),
-        (("pgx",), "default_query_exec_mode=exec", "keepalives"),
-        (("npgsql",), "No Reset On Close=true", "Target Session"),
-        (("node",), "@192.0.2.50:6432/shop?sslmode=no-verify&query_timeout=30000", "connect_timeout"),
-        (("jdbc", "--host", "2001:db8::50", "--sslrootcert", "ca"), "//[2001:db8::50]:6432/", "verify-full"),
+        (("rails", "--pooler"), "prepared_statements: false", "target_session_attrs"),
+        (("django", "--pooler"), "'PORT': '6432',\n        'DISABLE_SERVER_SIDE_CURSORS': True", "target_session_attrs"),
+        (("pgx", "--pooler"), "default_query_exec_mode=exec", "keepalives"),
+        (("npgsql", "--pooler"), "No Reset On Close=true", "Target Session"),
+        (("node",), "@192.0.2.50:5000/shop?sslmode=no-verify&query_timeout=30000", "connect_timeout"),
+        (("jdbc", "--host", "2001:db8::50", "--sslrootcert", "ca"), "//[2001:db8::50]:5000/", "verify-full"),
         (("node", "--host", "2001:db8::50"), "?host=2001%3Adb8%3A%3A50&", "192.0.2"),
-        (("node", "--host", "db.example.org"), "@db.example.org:6432/", "192.0.2"),
+        (("node", "--host", "db.example.org", "--pooler"), "@db.example.org:6432/", "192.0.2"),
     ],
 )
 def test_with_an_address_the_string_names_it_alone(prod, words, has, lacks):
@@ -100,13 +101,37 @@ def test_with_an_address_the_string_names_it_alone(prod, words, has, lacks):
     assert has in found and lacks not in found and "again" not in remarks
 
 
-@pytest.mark.parametrize("driver", ["psycopg", "sqlalchemy", "rails", "pdo", "asyncpg"])
-def test_a_driver_that_needs_its_session_is_led_past_the_pooler(prod, driver):
+@pytest.mark.parametrize("driver", connection_strings.DRIVERS)
+def test_a_pooler_changes_no_string_unless_it_is_asked_for(prod, driver):
+    configure(prod, virtual_address="192.0.2.50")
+    without_pooler = printed(prod, driver, *SHOP)
     configure(prod, virtual_address="192.0.2.50", pooler=True)
-    string, remarks = printed(prod, driver, *SHOP)
-    assert "5000" in string.replace("timeout=5000", "").replace("timeout: 5000", "") and "6432" not in string
-    assert "leads past the pooler" in remarks
-    assert "pooler" not in printed(prod, driver, "--no-pooler")[1] + printed(prod, driver, "-r", "replica")[1]
+    assert printed(prod, driver, *SHOP) == printed(prod, driver, *SHOP, "--no-pooler") == without_pooler
+    string, remarks = printed(prod, driver, *SHOP, "--pooler")
+    assert "6432" in string and "Gained: " in remarks and "Lost: " in remarks and driver in remarks.lower()
+
+
+def test_a_pooler_without_the_reset_is_said_to_mix_its_clients(prod):
+    configure(prod, pooler=True)
+    assert "twice the processor time" in printed(prod, "pdo", "--pooler")[1]
+    prod.put("config", {**prod.get("config"), "pooler_reset": "pending"})
+    assert "the wrong rows" in printed(prod, "pdo", "--pooler")[1]
+
+
+@pytest.mark.parametrize(
+    ("proxy", "words", "why"),
+    [
+        ({}, "--for libpq", "prod has no pooler"),
+        ({"pooler": False}, "--for libpq", "prod has no pooler"),
+        ({"pooler": True}, "--for libpq -r replica", "only to the primary"),
+        ({"pooler": True}, "--for libpq --no-pooler", "contradicts"),
+        ({"pooler": True}, "", "--pooler needs --for"),
+    ],
+)
+def test_a_pooler_that_cannot_be_had_is_refused(prod, proxy, words, why):
+    configure(prod, **proxy)
+    result = prod.run("dsn", "--pooler", *words.split())
+    assert (result.exit_code, result.stdout) == (2, "") and why in result.stderr
 
 
 def test_frameworks_get_several_hosts_in_their_own_form(prod):

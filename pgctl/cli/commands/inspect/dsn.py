@@ -7,12 +7,13 @@ from urllib.parse import quote
 
 import click
 
-from pgctl.cli import connection_strings, options, target
+from pgctl.cli import connection_strings, options, pooler_advice, target
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
+from pgctl.model.settings import Consent
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.primitives.errors import UsageError
@@ -32,6 +33,7 @@ class _Client(NamedTuple):
     username: str | None
     host: str | None
     sslrootcert: str | None
+    pooler: bool
     no_pooler: bool
     short_timeouts: bool
 
@@ -57,7 +59,8 @@ class _Client(NamedTuple):
 @click.option("--username", metavar="NAME", help="With --for: the role.")
 @click.option("--host", metavar="NAME", help="With --for: a name or a load balancer that leads to the proxies.")
 @click.option("--sslrootcert", metavar="PATH", help="With --for: where the client has ca.crt, to verify the server.")
-@click.option("--no-pooler", is_flag=True, help="With --for: bypass the pooler, as migrations and LISTEN need.")
+@click.option("--pooler", is_flag=True, help="With --for: use transaction pooling, which keeps no session state.")
+@click.option("--no-pooler", is_flag=True, help="With --for: bypass the pooler. That is the default.")
 @click.option(
     "--short-timeouts",
     is_flag=True,
@@ -80,8 +83,10 @@ def dsn(
 
     With --for the command prints a string for applications, with the timeouts by which they notice a lost host. The string
     names the virtual address. Without one it lists all proxies, and without proxies all servers. For Django and Rails it
-    prints the lines for settings.py and database.yml. If a driver cannot work through the pooler, its string bypasses the
-    pooler. In Kubernetes a role's Service is named, if it has one.
+    prints the lines for settings.py and database.yml. In Kubernetes a role's Service is named, if it has one.
+
+    With that string a session behaves as on PostgreSQL itself. With --pooler it survives a switchover, but keeps no
+    settings, role or locks between transactions. The command then says what that means for the driver.
     """
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     if driver:
@@ -106,26 +111,28 @@ def _service(context: CommandContext, cluster: Cluster, role: str | None) -> tup
 
 def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bool, client: _Client) -> None:
     """Remarks go to stderr, so that stdout is only the string."""
+    if client.pooler and client.no_pooler:
+        raise UsageError("--no-pooler contradicts --pooler", hint="Leave out one of them.")
+    if client.pooler and reads:
+        raise UsageError("the pooler leads only to the primary", hint="Leave out --pooler or --role.")
     if service := _service(context, cluster, "replica" if reads else "primary"):
         to = Destination(((client.host or service[0], service[1]),), tls=_has_tls(cluster))
     else:
-        to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
-    bypass = None
-    if to.pooled and driver in connection_strings.NEED_SESSIONS:
-        to = destination(cluster, reads, client.host, pooler=False)
-        bypass = (
-            f"This leads past the pooler, so a switchover ends the sessions: {connection_strings.NEED_SESSIONS[driver]}."
-        )
+        to = destination(cluster, reads, client.host, pooler=client.pooler)
+    if client.pooler and not to.pooled:
+        lacking = "a site of this pair" if cluster.settings.pair else cluster.scope
+        raise UsageError(f"{lacking} has no pooler", hint="Leave out --pooler, or install one by `pgctl setup --pooler`.")
     to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
     to = to._replace(short_timeouts=client.short_timeouts)
     context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
+    pooling = pooler_advice.remarks(driver, resets=cluster.settings.pooler_reset is Consent.ON) if to.pooled else ()
     offer = None if service or to.proxied or to.short_timeouts else _OFFER
     expires = None if service or client.host else expiry(cluster, to)
-    for remark in filter(None, (bypass, *connection_strings.remarks(driver, to), offer, expires)):
+    for remark in filter(None, (*pooling, *connection_strings.remarks(driver, to), offer, expires)):
         messages.write_lines(sys.stderr, remark)
 
 
-def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = True) -> Destination:
+def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = False) -> Destination:
     """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
     proxy, tls = cluster.settings.proxy, _has_tls(cluster)
     pair = cluster.settings.pair

@@ -154,6 +154,8 @@ def _print_connection_string(context: CommandContext, cluster: Cluster, database
     context.print_message(f"\n{lasts} This command prints it again, without the password:\n")
     context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
     context.print_message(f"\nFor another driver, give its name to --for: {others}.")
+    if cluster.settings.proxy and cluster.settings.proxy.pooler:
+        context.print_message("Add --pooler only for an application that is made for transaction pooling.")
 
 
 def _invite_next_hosts(context: CommandContext, cluster: Cluster, *, has_site: bool) -> None:
