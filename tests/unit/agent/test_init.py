@@ -22,7 +22,7 @@ def orphan():
 
 def agent():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
-    signal.signal(signal.SIGHUP, lambda *_: print("reload", flush=True))
+    signal.signal(signal.SIGHUP, lambda *_: os.write(1, b"reload\\n"))  # the print below may still hold its buffer
     orphan()
     print("up", flush=True)
     if sys.argv[1:] == ["killed"]:
