@@ -101,8 +101,10 @@ def directory(instance: Instance) -> str:
 
 def places(bin_dir: str, running: int, wanted: int) -> tuple[str, ...]:
     """Where the binaries of the major version `wanted` may be: `/opt/pg15/bin` has /opt/pg17/bin beside it."""
-    beside = re.sub(rf"(?<!\d){running}(?!\d)", str(wanted), bin_dir)
-    return tuple(dict.fromkeys(filter(None, (beside, *(place.format(wanted) for place in _PACKAGES)))))
+    number = rf"(?<!\d){running}(?!\d)"
+    # A directory further up may have that number by chance, so the second pattern replaces only the last one.
+    beside = (re.sub(pattern, str(wanted), bin_dir) for pattern in (number, f"{number}(?!.*{number})"))
+    return tuple(dict.fromkeys(filter(None, (*beside, *(place.format(wanted) for place in _PACKAGES)))))
 
 
 def find(instance: Instance, looked_in: Sequence[str], wanted: int, until: Instant) -> tuple[Instance, int] | None:

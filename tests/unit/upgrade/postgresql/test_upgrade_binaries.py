@@ -41,6 +41,7 @@ def test_programs_are_looked_for_beside_the_present_ones_and_where_packages_put_
     assert programs.places("/opt/pg15/bin", 15, 17) == ("/opt/pg17/bin", *packages)
     assert programs.places("/usr/lib/postgresql/15/bin", 15, 17) == packages
     assert programs.places("/opt/v150/bin", 15, 17) == ("/opt/v150/bin", *packages)
+    assert programs.places("/db15/pg15/bin", 15, 17) == ("/db17/pg17/bin", "/db15/pg17/bin", *packages)
     assert programs.places("", 15, 17) == packages
 
 
@@ -174,9 +175,9 @@ def test_programs_are_found_once_the_configured_ones_are_removed_or_replaced(ins
 
 def test_without_programs_of_its_version_a_server_is_left_to_the_configured_ones(instance: Instance, tmp_path: Path) -> None:
     """Their refusal says what is wrong, until the others are installed."""
-    assert data_of(instance, "14").bin_dir == instance.section.bin_dir
-    new = install(tmp_path / "pg14" / "bin", "14.5")
-    assert data_of(instance, "14").bin_dir == str(new.parent)
+    assert data_of(instance, "94").bin_dir == instance.section.bin_dir
+    new = install(tmp_path / "pg94" / "bin", "94.5")
+    assert data_of(instance, "94").bin_dir == str(new.parent)
 
 
 def test_of_a_step_that_failed_the_errors_in_its_log_are_told(tmp_path: Path) -> None:
@@ -190,10 +191,10 @@ def test_a_server_is_not_copied_where_its_version_is_not_installed(instance: Ins
     """The copy could not be started, and the former data would be gone."""
     old = install(tmp_path / "pg15" / "bin", "15.5")
     assert programs.of_server(instance, 15).program("postgres") == str(old)
-    with pytest.raises(NotBegun, match="no binaries of PostgreSQL 17"):
-        programs.of_server(instance, 17)
-    new = install(tmp_path / "pg17" / "bin", "17.5")
-    assert programs.of_server(instance, 17).program("postgres") == str(new)
+    with pytest.raises(NotBegun, match="no binaries of PostgreSQL 97"):
+        programs.of_server(instance, 97)  # a version that no package of this machine has
+    new = install(tmp_path / "pg97" / "bin", "97.5")
+    assert programs.of_server(instance, 97).program("postgres") == str(new)
 
 
 def test_data_that_cannot_change_places_are_refused_before_anything_is_done(
