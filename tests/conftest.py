@@ -44,6 +44,7 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(each, signal.default_int_handler)
     _examples(os.environ.get("PGCTL_EXAMPLES", ""))
     _use_postgresql()
+    os.umask(0o022)  # Debian 13 gives its users 002, and an agent runs no binaries that the group may write
     os.environ.setdefault("GOGC", "400")  # etcd, Consul and Kubernetes' API server live too briefly to need less memory
     if config.option.basetemp is None:
         config.option.basetemp = _temporary_directory()
