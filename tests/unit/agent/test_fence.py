@@ -23,26 +23,24 @@ from tests.unit.agent.fakes import PATIENCE, eventually
 
 POSTMASTER = """
 import os, signal, sys, time
-def end(number, frame):
-    open("got", "a").write(f"{number} ")
-    if mode == "obedient" or (mode == "slow" and number == signal.SIGQUIT):
-        os.kill(child, signal.SIGKILL)
-        os._exit(0)
 mode = sys.argv[1]
-for number in (signal.SIGINT, signal.SIGQUIT):
-    signal.signal(number, end)
+# A handler would miss a signal that arrives just before a sleep begins, until that ends.
+stops = (signal.SIGINT, signal.SIGQUIT)
+signal.pthread_sigmask(signal.SIG_BLOCK, stops)
 child = os.fork()
 if child == 0:
     os.setsid()
-    for number in (signal.SIGINT, signal.SIGQUIT):
-        signal.signal(number, signal.SIG_IGN)
     while True:
         time.sleep(60)
 open("postmaster.pid.new", "w").write(f"{os.getpid()}\\n{os.getcwd()}\\n")
 open("child", "w").write(str(child))
 os.rename("postmaster.pid.new", "postmaster.pid")
 while True:
-    time.sleep(60)
+    number = signal.sigwait(stops)
+    open("got", "a").write(f"{number:d} ")
+    if mode == "obedient" or (mode == "slow" and number == signal.SIGQUIT):
+        os.kill(child, signal.SIGKILL)
+        os._exit(0)
 """
 
 

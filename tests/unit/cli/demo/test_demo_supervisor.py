@@ -21,7 +21,8 @@ CLOCK = SystemClock()
 
 def _program(mark: Path, *, first: str = "") -> list[str]:
     """Adds its process to a file, and waits for a signal."""
-    code = f"import os, signal, time\n{first}\nprint(os.getpid(), file=open({str(mark)!r}, 'a'))\ntime.sleep(600)"
+    code = f"import os, signal, time\n{first}\nprint(os.getpid(), file=open({str(mark)!r}, 'a'))\n"
+    code += "for _ in range(6000): time.sleep(0.1)"  # a signal just before a sleep is handled only after it
     return [sys.executable, "-S", "-c", code]
 
 
