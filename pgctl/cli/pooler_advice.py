@@ -11,7 +11,7 @@ _LOST = (
     "advisory locks and LISTEN are lost without an error, which can change results. Temporary tables and named prepared "
     "statements are lost too. Use SET LOCAL or ALTER ROLE ... SET, and run pg_dump and migrations without --pooler."
 )
-_WITH_RESET = "The pooler resets a session after each transaction, so a short one takes up to twice the processor time."
+_WITH_RESET = "The pooler resets a session after each transaction, so a short one takes about twice the processor time."
 _WITHOUT_RESET = (
     "pooler_reset is not on, so what one client leaves in a session reaches others, which can then get the wrong rows."
 )

@@ -33,7 +33,7 @@ ALL = (
         "server_reset_query_always = 1",
         "The pooler will reset a session after each transaction, so that no client gets another's settings or prepared "
         "statements. An application that sets its search_path, role or isolation level once then loses that without an "
-        "error, so move it to port 5000 first. A short transaction will take up to twice the processor time.",
+        "error, so move it to port 5000 first. A short transaction will take about twice the processor time.",
     ),
     Behaviour(
         "read_port_lag_check",
