@@ -45,6 +45,7 @@ def test_clients_see_no_error_when_the_primary_moves_or_restarts(cluster: Cluste
     with ThreadPoolExecutor() as background:
         clients = [background.submit(write, pooler, stop) for _ in range(CLIENTS)]
         try:
+            cluster.wait("the clients write", lambda: bool(cluster.query(former, "SELECT 1 FROM pooled LIMIT 1")), START)
             moved = cluster.pgctl("switchover", "--force")
             assert moved.returncode == 0, moved.stderr
             leader = cluster.wait_leader(other_than=former)
