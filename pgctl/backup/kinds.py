@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 from urllib.parse import parse_qs
 
+from pgctl.backup import azure
 from pgctl.model import addresses
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import UsageError
@@ -100,11 +101,17 @@ def one_line(text: str, what: str, longest: int = 1024) -> str:
     return text.strip()
 
 
+def without_secrets(url: str) -> str:
+    """Returns what an error may quote of a URL, which may have a password or a signature, or be a connection string."""
+    return re.split("[?=]", re.sub("(?<=//)([^/@:]*):[^/]*@", r"\1:<redacted>@", url))[0]
+
+
 def _host_and_port(endpoint: str, what: str) -> tuple[str, int]:
     name = endpoint.removeprefix("https://").rstrip("/")
     place = addresses.split(name, 443) if re.fullmatch(r"[\w.:\[\]-]+", name) else None
     if place is None:
-        raise UsageError(f'"{name}" is not {what}', hint="Write --endpoint HOST[:PORT]. The server must offer TLS.")
+        hint = "Write --endpoint HOST[:PORT]. The server must offer TLS."
+        raise UsageError(f'"{without_secrets(name)}" is not {what}', hint=hint)
     return place
 
 
@@ -145,31 +152,34 @@ def _s3_key(inputs: Inputs) -> dict[str, str]:
     }
 
 
-def _azure(inputs: Inputs, _known: Mapping[str, str]) -> Access:
-    parts = (part.partition("=") for part in inputs.variable("AZURE_STORAGE_CONNECTION_STRING").split(";"))
-    connection = {name.strip().lower(): value.strip() for name, _, value in parts}
-    account = inputs.given.account or inputs.variable("AZURE_STORAGE_ACCOUNT") or connection.get("accountname")
+def _azure(inputs: Inputs, known: Mapping[str, str]) -> Access:
+    """An option goes before what the secret says of its account and server, and that goes before the variables."""
+    account = inputs.given.account or inputs.variable("AZURE_STORAGE_ACCOUNT")
+    connection = azure.read(inputs.variable("AZURE_STORAGE_CONNECTION_STRING"))
+    if account and connection.account not in ("", account):
+        connection = azure.Credentials()
+    secret = azure.Credentials()
+    if not inputs.given.identity:
+        in_variable = inputs.variable("AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN") or connection.key
+        secret = azure.read(inputs.secret("The account's key, or a shared access signature", in_variable))
+    account = inputs.given.account or secret.account or account or connection.account
     account = one_line(account or inputs.ask("The storage account", "--account"), "the storage account")
-    if connection.get("accountname", account) != account:
-        connection = {}
-    endpoint = inputs.given.endpoint or connection.get("blobendpoint")
-    endpoint = endpoint or f"blob.{connection.get('endpointsuffix', 'core.windows.net')}"
+    endpoint = secret.endpoint if secret.account else secret.endpoint or connection.endpoint
+    server = _azure_server(inputs.given.endpoint or endpoint or "blob.core.windows.net", account)
+    if inputs.given.identity:
+        return Access(server | {"repo1-azure-key-type": "auto"})
+    secret.require_for(account, known["repo1-azure-container"])
+    key_type = {"repo1-azure-key-type": "sas"} if secret.is_signature else {}
+    return Access(server | key_type | {"repo1-azure-key": secret.key})
+
+
+def _azure_server(endpoint: str, account: str) -> dict[str, str]:
     host, port = _host_and_port(endpoint.rstrip("/").removesuffix(f"/{account}"), "a server of Azure Blob Storage")
     options = {"repo1-azure-account": account, "repo1-storage-port": str(port)}
-    if (domain := host.removeprefix(f"{account}.")).startswith("blob."):
-        options["repo1-azure-endpoint"] = domain
-    else:
-        options |= {"repo1-storage-host": host, "repo1-azure-uri-style": "path"}
-    if inputs.given.identity:
-        return Access(options | {"repo1-azure-key-type": "auto"})
-    in_variable = inputs.variable("AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN")
-    in_variable = in_variable or connection.get("accountkey") or connection.get("sharedaccesssignature", "")
-    key = inputs.secret("The account's key, or a shared access signature", in_variable).removeprefix("?")
-    if "sig" in parse_qs(key):
-        return Access(options | {"repo1-azure-key-type": "sas", "repo1-azure-key": key})
-    if not re.fullmatch("[A-Za-z0-9+/]+={0,2}", key) or len(key) % 4:
-        raise UsageError("the secret is neither an account's key nor a shared access signature")
-    return Access(options | {"repo1-azure-key": key})
+    domain = host.removeprefix(f"{account}.")
+    if re.fullmatch(azure.DOMAIN, domain):
+        return options | {"repo1-azure-endpoint": domain}
+    return options | {"repo1-storage-host": host, "repo1-azure-uri-style": "path"}
 
 
 def _gcs(inputs: Inputs, _known: Mapping[str, str]) -> Access:

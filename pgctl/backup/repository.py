@@ -118,9 +118,11 @@ def read(value: object) -> Repository:
 def read_location(text: str) -> str:
     """The normal form of a repository's URL, or of its directory. Raises UsageError."""
     parts = kinds.split(text)
+    if re.search(r"://.*\?.*=", text):
+        hint = f"Leave out the question mark and what follows. A signature belongs into the file of --secret-file. {FORMS}"
+        raise UsageError(f'"{kinds.without_secrets(text)}?..." is not a repository', hint=hint)
     if parts is None or not text.isprintable() or text != text.strip() or ".." in parts.path.split("/"):
-        shown = re.sub("(?<=//)([^/@:]*):[^/]*@", r"\1:<redacted>@", text).partition("?")[0]
-        raise UsageError(f'"{shown}" is not a repository', hint=FORMS)
+        raise UsageError(f'"{kinds.without_secrets(text)}" is not a repository', hint=FORMS)
     path = os.path.normpath("/" + parts.path.lstrip("/"))
     return f"{parts.kind.scheme}://{parts.authority}{path}".rstrip("/") if parts.kind.scheme else path
 

@@ -187,6 +187,51 @@ def test_credentials_of_the_wrong_sort_are_refused_without_being_shown(sftp):
         assert "AAAA" not in raised.value.with_hint
 
 
+def azure_options(tmp_path, secret, location="azure://c/p", **given):
+    """Only reads: no program runs, and nothing is contacted."""
+    (tmp_path / "secret").write_text(f"{secret}\n")
+    made = questions.read(location, Given(secret_file=str(tmp_path / "secret"), **given), "")
+    return {name.removeprefix("repo1-azure-"): value for name, value in made.options.items() if "azure" in name}
+
+
+@pytest.mark.parametrize("domain", ["blob.core.windows.net", "z12.blob.storage.azure.net"])
+@pytest.mark.parametrize(
+    "form",
+    [
+        "https://acme.{}/c?{}",
+        '"https://acme.{}/?{}"',
+        "BlobEndpoint=https://acme.{}/;FileEndpoint=f;SharedAccessSignature={}",
+    ],
+)
+def test_a_sas_url_or_a_connection_string_gives_account_server_and_signature(tmp_path, form, domain):
+    expected = {"account": "acme", "endpoint": domain, "key-type": "sas", "key": SIGNATURE}
+    assert azure_options(tmp_path, form.format(domain, SIGNATURE)) == expected
+
+
+def test_a_connection_string_gives_the_accounts_key(tmp_path):
+    secret = "DefaultEndpointsProtocol=https;AccountName=acme;AccountKey=a2V5aw==;EndpointSuffix=example"
+    assert azure_options(tmp_path, secret) == {"account": "acme", "endpoint": "blob.example", "key": "a2V5aw=="}
+
+
+@pytest.mark.parametrize(
+    ("secret", "given", "why"),
+    [
+        (f"https://other.blob.example/c?{SIGNATURE}", {}, 'for the account "other"'),
+        (f"https://acme.blob.example/d?{SIGNATURE}", {}, 'for the container "d"'),
+        (f"acme.blob.example/c?{SIGNATURE}", {}, "neither"),
+        (f"token: {SIGNATURE}", {}, "neither"),
+        (f"AZURE_STORAGE_SAS_TOKEN={SIGNATURE}", {}, "neither"),
+        (ACCOUNT_KEY, {"location": f"azure://c/p?{SIGNATURE}"}, "is not a repository"),
+        (ACCOUNT_KEY, {"location": f"SharedAccessSignature={SIGNATURE}"}, "is not a repository"),
+        (ACCOUNT_KEY, {"endpoint": f"https://localhost/?{SIGNATURE}"}, "is not a server"),
+    ],
+)
+def test_a_signature_in_the_wrong_place_is_refused_without_being_shown(tmp_path, secret, given, why):
+    with pytest.raises(UsageError, match=why) as raised:
+        azure_options(tmp_path, secret, account="acme", **given)
+    assert "abc" not in raised.value.with_hint
+
+
 def test_a_signature_says_when_it_expires():
     assert kinds.expiry({"repo1-azure-key-type": "sas", "repo1-azure-key": SIGNATURE}) == "2031-01-01T00:00:00Z"
     assert not kinds.expiry({"repo1-azure-key": ACCOUNT_KEY})
