@@ -103,6 +103,8 @@ class RepositoryState(NamedTuple):
     """Why the repository lacks the cluster's last settings, CA or passwords."""
     overdue: str = ""
     """Which run is long overdue, or has stopped making progress."""
+    highest_timeline: int = 0
+    """The highest one in the repository, of whichever cluster. The next promotion takes a higher number."""
 
     @property
     def problems(self) -> tuple[Problem, ...]:

@@ -9,6 +9,8 @@ member that is promoted first writes down, compared with what it has read, a num
 of: its own, those that members say, that of `/history`, and the last claim. The lease is held meanwhile, so claims are made
 one after another; one that was delayed on its way is refused by the comparison. A number that was claimed and never used is
 skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
+
+Numbers that another cluster has used in the backup repository are skipped too, because the files would collide there.
 """
 
 from pgctl.ha import vacancy
@@ -46,6 +48,7 @@ def free_timeline(view: View) -> int:
     if cluster is None:
         return 0
     others = [member.timeline or 0 for member in cluster.members] + [peer.timeline or 0 for peer in view.peers or ()]
-    free = max(own, cluster.history.timeline, cluster.timeline_claim.timeline, *others, 0) + 1
+    archived = (state.highest_timeline for state in cluster.backup)
+    free = max(own, cluster.history.timeline, cluster.timeline_claim.timeline, *others, *archived) + 1
     pair = view.settings.pair
     return free if pair is None or pair.may_open(free) else free + 1

@@ -9,6 +9,7 @@ from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.types.effects import ClaimTimeline, StartJob, WriteHistory
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import MemberConfig, View
+from pgctl.model.backup import BackupState, RepositoryState
 from pgctl.model.cluster import Cluster, Revision
 from pgctl.model.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
 from pgctl.model.lsn import Lsn
@@ -26,12 +27,14 @@ def view(
     history: History = History((), True),
     member: int | None = None,
     peer: int | None = None,
+    archived: int = 0,
 ) -> View:
     cluster = Cluster(
         "c",
         members=(Member(MemberName("b"), timeline=member),),
         history=history,
         timeline_claim=claimed,
+        backup=BackupState(second=RepositoryState(highest_timeline=archived)),
         revisions={"promotion": Revision(8)},
     )
     server = ServerState(Phase.STANDBY, timeline=own, lsn=Lsn(1))
@@ -55,6 +58,7 @@ def view(
         (view(history=History((HistoryLine(6, Lsn(1), ""),), True)), 8),
         (view(member=3), 4),
         (view(peer=5), 6),
+        (view(archived=7), 8),
         (view(own=None), 0),
     ],
 )
