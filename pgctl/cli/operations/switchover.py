@@ -250,9 +250,11 @@ def _send(
         key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
     )
     for member in members:
-        sent = _post(context, cluster, member_operations.request(member, "POST", path, body), timeout)
+        sent = _post(context, cluster, request, member_operations.request(member, "POST", path, body), timeout)
         if path == schema.SWITCHOVER and sent.result is not None and sent.result.status == 501:  # it knows only /failover
-            sent = _post(context, cluster, member_operations.request(member, "POST", schema.FAILOVER, body), timeout)
+            sent = _post(
+                context, cluster, request, member_operations.request(member, "POST", schema.FAILOVER, body), timeout
+            )
         if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
             return sent
     if request.restored_to:
@@ -260,19 +262,29 @@ def _send(
     return _write(context, cluster, request)
 
 
-def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: Seconds) -> SentRequest:
+def _post(
+    context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall, timeout: Seconds
+) -> SentRequest:
     """Sends the request, and waits until the agent has answered or has stored it in the DCS, which then shows the progress.
 
     A program that ended sooner might never send it.
     """
-    sent = SentRequest(context.clock.now(), context.client.begin(request, budget=timeout))
+    sent = SentRequest(context.clock.now(), context.client.begin(call, budget=timeout))
     deadline = context.deadline(timeout)
     while sent.wait_for_result(Seconds(_ARRIVAL_POLL_INTERVAL)) is None and context.clock.now() < deadline:
         with suppress(StoreUnreachable):  # the agent's answer will say so
-            now = context.read_cluster(cluster.scope)
-            if now.revision("failover") != cluster.revision("failover") or now.leader_name != cluster.leader_name:
+            if _has_arrived(request, cluster, context.read_cluster(cluster.scope)):
                 break
     return sent
+
+
+def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> bool:
+    """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
+    stored = now.failover_request
+    if stored is None or now.revision("failover") == before.revision("failover"):
+        return not is_requested(before, now) and request.candidate in (None, now.leader_name)
+    is_same_kind = (stored.leader, stored.scheduled_at) == (request.leader, request.scheduled_at)
+    return is_same_kind and request.candidate in (None, stored.candidate)
 
 
 def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> SentRequest:

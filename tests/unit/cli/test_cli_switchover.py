@@ -354,3 +354,11 @@ def test_a_dry_run_waits_as_the_leader_does_and_refuses_a_standby_that_stays_beh
     monkeypatch.setattr(election, "CATCH_UP_WITHIN", 0.0)
     refused = prod.run("switchover", "--candidate", "b", "--dry-run")
     assert refused.exit_code == 1 and "b is 30 MB behind" in refused.stderr, refused.stderr
+
+
+def test_the_second_of_two_people_reads_the_refusal_and_not_the_steps_of_the_first(prod: FakeCluster) -> None:
+    first = switch_over(prod, "c", (409, "switchover to c already in progress"))
+    prod.agent("a").answers["POST", "/switchover"] = lambda _: first({"leader": "a", "candidate": "c"})
+    result = prod.run("switchover", "b", "--force")
+    assert result.exit_code == 1 and "was refused: switchover to c already in progress" in result.stderr
+    assert "leader lock" not in result.stdout
