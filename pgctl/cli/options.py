@@ -1,5 +1,6 @@
 """Options and arguments that several commands share."""
 
+import math
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -14,10 +15,17 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import Format
 from pgctl.config import privileges, text_files
 from pgctl.primitives.errors import PgctlError, UsageError
-from pgctl.primitives.units import parse_duration, show_bytes
+from pgctl.primitives.units import parse_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
+PATH = click.Path(readable=False)
+"""Tab completes a file name for this type. It checks nothing, because the command may read the file as another user."""
+
+_ONLY_SHOW = frozenset({"status", "list", "topology", "history", "doctor", "explain", "show-config", "version"})
+"""In these commands an empty value can do no harm, and stands for the default."""
+_MAY_BE_EMPTY = frozenset({"delimiter", "username", "dbname"})
+"""An empty delimiter is a value, and libpq takes an empty user or database for the default."""
 
 
 class Duration(click.FloatRange):
@@ -33,6 +41,8 @@ class Duration(click.FloatRange):
                 seconds = parse_duration(value)
             except ValueError as error:
                 self.fail(str(error), param, ctx)
+        if math.isnan(seconds):
+            self.fail(f'"{value}" is not a duration', param, ctx)
         return super().convert(seconds, param, ctx)
 
 
@@ -60,19 +70,36 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
 def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any]], click.Command]:
     """Makes a click command whose function gets the `CommandContext`, and the parameters that the context completes.
 
-    It adds the hidden `--group` and `-c`, and `-f` if the output is `formatted`.
+    It adds the hidden `--group` and `-c`, and `-f` if the output is `formatted`. It refuses empty values, except under the
+    name `patronictl`. Tab completes file names for each option that takes a FILE or a PATH.
     """
 
     def decorate(function: Callable[..., Any]) -> click.Command:
         @wraps(function)
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
+            if context.own_words and name not in _ONLY_SHOW:
+                _refuse_empty(click.get_current_context())
             return function(context, **context.complete(name, parameters))
 
         made = _config_file(click.command(name)(run))
+        for parameter in made.params:
+            if parameter.metavar in ("FILE", "PATH") and parameter.type is click.STRING:
+                parameter.type = PATH
         return group(output_format()(made) if formatted else made)
 
     return decorate
+
+
+def _refuse_empty(ctx: click.Context) -> None:
+    """Raises UsageError for an empty value, as from an unset shell variable. Its default may be "now" or "all members"."""
+    given = {**ctx.obj.options._asdict(), **ctx.params}
+    for parameter in (*ctx.command.params, *ctx.find_root().command.params):
+        value = given.get(parameter.name)
+        values = value if isinstance(value, tuple) else (value,)
+        if parameter.name not in _MAY_BE_EMPTY and any(isinstance(each, str) and not each.strip() for each in values):
+            name = next((each for each in parameter.opts if each.startswith("--")), "an argument")
+            raise UsageError(f"{name} is empty", hint="Is a shell variable not set? For the default, leave it out.")
 
 
 def _refuse_groups(_ctx: click.Context, _: click.Parameter, value: int | None) -> None:
@@ -94,7 +121,9 @@ def _config_file(command: click.Command) -> click.Command:
     """The program's `-c FILE`, also after the command's name. Where -c is taken, only its long name."""
     taken = any("-c" in parameter.opts for parameter in command.params)
     names = ("--config-file",) if taken else ("-c", "--config-file")
-    return click.option(*names, callback=_set_config_file, expose_value=False, is_eager=True, hidden=True)(command)
+    return click.option(*names, type=PATH, callback=_set_config_file, expose_value=False, is_eager=True, hidden=True)(
+        command
+    )
 
 
 group = click.option("--group", type=int, callback=_refuse_groups, expose_value=False, hidden=True)
@@ -179,7 +208,7 @@ def watch(command: F) -> F:
     )
 
 
-def read_file(path: str, *, limit: int = -1) -> str:
+def read_file(path: str, *, limit: int = text_files.LONGEST) -> str:
     """Returns the text of a file, or of stdin for `-`. Raises PgctlError, also if it has more than `limit` bytes."""
     source = "stdin" if path == "-" else path
     try:
@@ -187,9 +216,6 @@ def read_file(path: str, *, limit: int = -1) -> str:
             nullcontext() if path == "-" else privileges.acting_for(path),
             nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as file,
         ):
-            data = file.read(limit + 1 if limit >= 0 else -1)
-        if 0 <= limit < len(data):
-            raise PgctlError(f"{source} is too large", detail=f"more than {show_bytes(limit)}")
-        return text_files.decode(data)
+            return text_files.decode(file.read(limit + 1), limit)
     except (OSError, ValueError) as error:
         raise PgctlError(f"cannot read {source}", detail=getattr(error, "strerror", None) or str(error)) from error

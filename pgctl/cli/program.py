@@ -10,7 +10,7 @@ import click
 import pgctl
 from pgctl.cli.command_table import CORE, all_commands, load_command, load_module, sections
 from pgctl.cli.context import CommandContext
-from pgctl.cli.options import Duration
+from pgctl.cli.options import PATH, Duration
 from pgctl.cli.output import messages
 from pgctl.config import privileges
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
@@ -137,6 +137,7 @@ _SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST
 @click.option(
     "-c",
     "--config-file",
+    type=PATH,
     metavar="PATH",
     help="Configuration file or directory, such as the agent's.  [env: PGCTL_CONFIG_FILE]",
 )

@@ -185,7 +185,7 @@ def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:
 
 def _from_file(path: str, problems: list[Problem]) -> dict[str, Any]:
     with explained(f"cannot read {path}", kind=ConfigError), open(path, "rb") as file:
-        data = file.read()
+        data = file.read(text_files.LONGEST + 1)
         mode, read_only = os.fstat(file.fileno()).st_mode, os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY
     try:
         document = _mapping(text_files.decode(data), path, problems)

@@ -2,6 +2,11 @@
 
 import codecs
 
+from pgctl.primitives.units import show_bytes
+
+LONGEST = 4 * 1024**2
+"""The most bytes in a file of settings or keys. It is four times what any DCS accepts, which allows for comments."""
+
 _MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _ODD_LETTERS = {
     "\t": "a tab, where YAML takes only blanks",
@@ -11,8 +16,13 @@ _ODD_LETTERS = {
 """Characters that often cause a YAML error."""
 
 
-def decode(data: bytes) -> str:
-    """Decodes UTF-8, or the encoding of a byte-order mark. Raises ValueError with the line; no encoding is guessed."""
+def decode(data: bytes, limit: int = LONGEST) -> str:
+    """Decodes UTF-8, or the encoding of a byte-order mark. Raises ValueError with the line; no encoding is guessed.
+
+    More than `limit` bytes are refused too, so a caller need not read more than one byte beyond that.
+    """
+    if len(data) > limit:
+        raise ValueError(f"it is too large: the limit is {show_bytes(limit)}")
     encoding = next((encoding for mark, encoding in _MARKS if data.startswith(mark)), "utf-8")
     try:
         return data.decode(encoding)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pgctl.config import yaml_text
 from pgctl.config.yaml_text import Converted
 from pgctl.model import settings
-from pgctl.model.values import postgresql_section
+from pgctl.model.values import parameter_names, postgresql_section
 from pgctl.model.values.setting_types import MOST
 
 Path = tuple[str, ...]
@@ -37,18 +37,18 @@ def is_parameter(path: Path) -> bool:
 def read_parameter(text: str, path: Path) -> object:
     """Parses a parameter's value from the command line. Raises ValueError for a wrong escape between double quotes.
 
-    The value is text, with its trailing blanks. Only null, booleans, numbers, quotes around the whole value, and a list
-    such as `[app, public]` are read as YAML.
+    The value is text, with its trailing blanks. Only null, booleans, numbers and quotes around the whole value are read
+    as YAML. So is `[app, public]`, if the parameter is a list.
     """
     bare = text.strip()
     if re.fullmatch(_QUOTED, bare):
         return read(bare, path)
-    is_list = bare.startswith("[") and bare.endswith("]")
+    is_list = path[-1].lower() in parameter_names.LISTS and bare.startswith("[") and bare.endswith("]")
     if not is_list and not re.fullmatch(_WORD_OR_NUMBER, bare):
         return text.lstrip()
     try:
         value = read(bare, path)
-    except ValueError:  # such as the log_line_prefix `[%p]`
+    except ValueError:
         return text.lstrip()
     if isinstance(value, list):
         is_flat = all(isinstance(item, (str, int, float)) for item in value)

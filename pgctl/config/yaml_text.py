@@ -1,6 +1,7 @@
 """Reads YAML with PyYAML's C loader, and adds checks that PyYAML lacks. Pure.
 
 - Nesting is limited, because some builds of libyaml have no limit and would overflow the stack.
+- The number of values is limited, because each takes several hundred bytes of memory.
 - Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
 - A repeated key is reported. PyYAML would silently drop the first value.
 - YAML 1.1 reads 01234 as 668, 2:30 as 150, and 1.10 as 1.1. Such values can be found, or be loaded with their text.
@@ -18,6 +19,7 @@ _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # PyYAML may be built w
 _LARGEST = 1_000_000
 """The most characters and values that the aliases of a text may expand to."""
 _DEEPEST = 500
+_MOST_VALUES = 100_000
 
 
 class Repeated(NamedTuple):
@@ -85,7 +87,7 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
     """
     loader = _TEXT_LOADER if keep_text else _LOADER
     try:
-        _check_depth(text)
+        _check_limits(text)
         node = yaml.compose(text, _LOADER)
         if node is None:
             return None
@@ -122,12 +124,17 @@ def retyped(text: str) -> list[Retyped]:
     return found
 
 
-def _check_depth(text: str) -> None:
+def _check_limits(text: str) -> None:
+    """Refuses a text that is too deep or too dense, before any of it is kept in memory."""
     depth = 0
+    values = 0
     for event in yaml.parse(text, _LOADER):
         depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
         if depth > _DEEPEST:
             raise _Refused("it is nested too deeply")
+        values += isinstance(event, yaml.NodeEvent)
+        if values > _MOST_VALUES:
+            raise _Refused(f"it has more than {_MOST_VALUES} names and values, which is the limit")
 
 
 def _size(node: Any, sizes: dict[Any, int]) -> int:

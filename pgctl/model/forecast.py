@@ -182,8 +182,7 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     leader = cluster.leader_name
     first = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
-    names = [status.name for status in ranked] or [request.candidate or "a standby"]
-    new_leader = names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
+    new_leader = describe_new_leader(cluster, request, statuses)
     made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
     return (
         *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
@@ -193,6 +192,12 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
         *_rollback_ends(cluster),
         *(_describe_candidate(cluster, status) for status in ranked),
     )
+
+
+def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str:
+    """Returns the member that would be promoted now, or in words how it is chosen."""
+    names = [status.name for status in _candidates(cluster, request, statuses)] or [request.candidate or "a standby"]
+    return names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
 
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:

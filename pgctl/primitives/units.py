@@ -30,6 +30,8 @@ _SPOKEN_TIME = {
         "hr hrs hour hours": 3600.0,
         "day days": 86400.0,
         "w week weeks": 604800.0,
+        "mo mons month months": 30 * 86400.0,
+        "y yr yrs year years": 365 * 86400.0,
     }.items()
     for word in words.split()
 }
@@ -84,7 +86,7 @@ def parse_duration(value: str | int | float) -> Seconds:
     """Converts a duration as people write it to seconds. Raises ValueError.
 
     It reads all that `parse_seconds` does, and also `30m`, `1h30m`, `2 weeks` and `an hour`. PostgreSQL, Patroni and earlier
-    releases do not read those forms, so pass on the number and not the text.
+    releases do not read those forms, so pass on the number and not the text. A month is 30 days, and a year 365.
     """
     if isinstance(value, str):
         value = re.sub(r"\A0+(?=\d+ ?[a-z]+\Z)", "", value)  # 012h is twelve hours, and not an octal number

@@ -1,5 +1,6 @@
 """Reads what sets one host apart from the others, and writes it into the host's file: its site, tags and delay. Pure."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -7,7 +8,7 @@ from pgctl.model.documents import tags as tag_documents
 from pgctl.model.member import Tags, nothing
 from pgctl.primitives import spelling
 from pgctl.primitives.errors import UsageError
-from pgctl.primitives.units import parse_bool, parse_int, parse_seconds
+from pgctl.primitives.units import parse_bool, parse_duration, parse_int
 from pgctl.setup import yaml_edit
 
 _DELAY = ("postgresql", "recovery_conf", "recovery_min_apply_delay")
@@ -34,7 +35,7 @@ def read(site: str | None, tags: Sequence[str] = (), delay: str | None = None) -
     """Checks the values of --site, --tag and --delay. Raises UsageError."""
     if site is not None and (not site or not site.isprintable() or site != site.strip()):
         raise UsageError(f"{site!r} is not a name for a site", hint="Name a rack, room or zone, as in --site rack1.")
-    given = dict(map(_read_tag, tags))
+    given = _read_tags(tags)
     all_tags = given if delay is None else _TAGS_OF_DELAYED | given
     if contradictions := tag_documents.contradictions(all_tags):
         implied = "" if delay is None else f" --delay sets the tags {', '.join(_TAGS_OF_DELAYED)}."
@@ -42,9 +43,24 @@ def read(site: str | None, tags: Sequence[str] = (), delay: str | None = None) -
     return Placement(site, all_tags, None if delay is None else _read_delay(delay))
 
 
+def _read_tags(texts: Sequence[str]) -> dict[str, object]:
+    """Reads the values of --tag. A comma begins another tag if pgctl knows that one, since a value may have commas too."""
+    separator = rf",\s*(?=(?:{'|'.join(_KNOWN_TAGS)})\s*(?:[=,]|\Z))"
+    tags: dict[str, object] = {}
+    for text in texts:
+        for name, value in map(_read_tag, re.split(separator, text)):
+            if tags.setdefault(name, value) != value:
+                raise UsageError(f"the tag {name} is given with two values", hint="Leave one of them out.")
+    return tags
+
+
 def _read_tag(text: str) -> tuple[str, object]:
     """Reads NAME=VALUE, or a bare NAME for true. The value of a tag that pgctl does not know stays text."""
     name, has_value, value = (part.strip() for part in text.partition("="))
+    hides_known_tag = name not in _KNOWN_TAGS and not _KNOWN_TAGS.keys().isdisjoint(re.split(r"[^\w.-]+", name))
+    if "," in name or hides_known_tag:
+        hint = "Write NAME or NAME=VALUE, and repeat the option, as in --tag nosync --tag failover_priority=2."
+        raise UsageError(f"{text!r} is not one tag", hint=hint)
     if not name or not text.isprintable() or (has_value and not value):
         raise UsageError(f"{text!r} is not a tag", hint="Write NAME=VALUE, as in --tag failover_priority=2.")
     if name == "site":
@@ -70,7 +86,7 @@ def _read_delay(text: str) -> str:
     """Returns the delay with a unit, because PostgreSQL would read a bare number as milliseconds."""
     hint = "Give a time from 1s to 24d, as in --delay 1h."
     try:
-        seconds = round(parse_seconds(text))
+        seconds = round(parse_duration(text))
     except ValueError as error:
         raise UsageError(f'--delay "{text}" is not a time', detail=str(error), hint=hint) from None
     if not 1 <= seconds <= _LONGEST_DELAY:

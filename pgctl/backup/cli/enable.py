@@ -25,6 +25,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.units import parse_duration, show_span
 from pgctl.rest import schema
 
 _STEP_WITHIN = 100.0
@@ -92,11 +93,21 @@ def enable(
 
 def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
     """The patch for the settings. Raises UsageError."""
-    patch: dict[str, object] = {} if text is None else {repository.RETENTIONS[ordinal]: text}
-    if notes := settings.read(patch)[1]:
-        raise UsageError(
-            f'--retention "{text}" cannot be used', detail=notes[0], hint="Write a number of days, such as 30d."
-        )
+    if text is None:
+        return {}
+    setting = settings.BY_NAME[repository.RETENTIONS[ordinal]]
+    problem = f'--retention "{text}" cannot be used'
+    hint = 'Write it with a unit, such as 30d or "3 months".'
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise UsageError(problem, detail=str(error), hint=hint) from None
+    if setting.minimum is not None and seconds < setting.minimum:
+        detail = f"it means {show_span(seconds)}, and the least is {show_span(setting.minimum)}"
+        raise UsageError(problem, detail=detail, hint=hint)
+    patch: dict[str, object] = {setting.name: round(seconds)}
+    if errors := settings.errors(patch):
+        raise UsageError(problem, detail=errors[0], hint=hint)
     return patch
 
 

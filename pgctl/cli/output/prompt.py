@@ -3,21 +3,30 @@
 On a terminal there is no time limit. Otherwise the answer must be there already, as in `yes | pgctl ...`.
 """
 
+import fcntl
 import getpass
 import io
+import os
 import select
+import stat
 import sys
+import termios
+from contextlib import suppress
 
 import click
 
 from pgctl.cli.output import messages
+from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.escapes import escape
+from pgctl.primitives.units import Seconds
 
 YES = "pgctl.yes"
 """The key under which click's context notes `--yes`."""
 _PIPE_WAIT = 0.2
 """Seconds that the other end of a pipe has to write an answer."""
+_READER_PAUSE = Seconds(0.1)
+_READER_POLLS = 20
 
 
 class Declined(PgctlError):
@@ -48,6 +57,8 @@ def on_terminal() -> bool:
 
 def ask(question: str, hint: str) -> str:
     """Asks a question, and returns the answer without its newline. Raises UsageError when there is no answer to read."""
+    if sys.stderr.isatty():
+        _await_reader_of_stdout()
     messages.write_lines(sys.stderr, escape(question.rstrip()), end=" ")
     if not _can_read():
         messages.write(sys.stderr, "\n")
@@ -69,6 +80,21 @@ def ask_password() -> str:
     except EOFError:
         messages.write(sys.stderr, "\n")
         raise UsageError("a password is needed, and none was typed", hint=hint) from None
+
+
+def _await_reader_of_stdout() -> None:
+    """Lets a program such as `tee` show what was printed, or the question would reach the terminal before that.
+
+    Linux has no event for a pipe that has become empty, so this polls. The last pause is for the reader to write.
+    """
+    with suppress(OSError, ValueError):
+        if not stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
+            return
+        for _ in range(_READER_POLLS):
+            has_unread_bytes = any(fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)))
+            SystemClock().sleep(_READER_PAUSE)
+            if not has_unread_bytes:
+                return
 
 
 def _can_read() -> bool:

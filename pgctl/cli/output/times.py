@@ -30,7 +30,10 @@ _WORDS = (
 _SUBSTITUTIONS = (
     (r"(:\d{2}:\d{2}),(\d{3}|\d{6})(?!\d)", r"\1.\2"),  # the agent's log has a comma before the milliseconds
     (r"(\.\d{6})\d+", r"\1"),  # etcd has nanoseconds
-    (r"\(.*?\)|,|\bat\b|(?<=\d)T(?=\d)", " "),
+    (r"(?<=GMT[+-]\d{4}) \([^\d()]+\)", " "),  # JavaScript spells the zone out after its offset
+    (r"\((\d[\w. ]* ago|in \d[\w. ]*)\)", " "),  # the same moment once more, as seen when it was printed
+    (r"[(),]|\bat\b|(?<=\d)T(?=\d)", " "),
+    (r"(UTC|GMT) ([+-]\d)", r"\1\2"),
     (r"\s+([ap]m)\b", r"\1"),
     (r"(:\d{2}(?:\.\d+)?|[ap]m|\d{4}-\d{2}-\d{2})(Z\b|UTC\b|[+-]\d)", r"\1 \2"),
 )
@@ -50,6 +53,8 @@ class _Parts(NamedTuple):
     day: str | None = None
     weekday: str | None = None
     zone: str | None = None
+    further_zones: tuple[str, ...] = ()
+    """They must agree with `zone`, as in `+0100 (CET)`."""
 
 
 def local_time(wall: Wall) -> datetime:
@@ -105,7 +110,10 @@ def _parse(text: str, now: datetime, *, past: bool) -> datetime | None:
         if epoch := re.fullmatch(_EPOCH_SECONDS, bare):
             microseconds = int((epoch[2] or "").ljust(6, "0")[:6])
             return local_time(Wall(int(epoch[1]))).replace(microsecond=microseconds)
-        return _moment(text, _parts(bare), now, past=past)
+        parts = _parts(bare)
+        moment = _moment(text, parts, now, past=past)
+        _check_further_zones(text, parts, moment, past=past)
+        return moment
     except (ValueError, OverflowError, OSError):
         raise UsageError(f'"{text}" is not a time', hint=_examples(past=past)) from None
 
@@ -136,17 +144,23 @@ def _parts_of_words(text: str) -> _Parts:
     for pattern, replacement in _SUBSTITUTIONS:
         text = re.sub(pattern, replacement, text, flags=re.IGNORECASE)
     words: dict[str, str] = {}
+    zones: list[str] = []
     for word in text.split():
         kind = next((kind for kind, form in _WORDS if re.fullmatch(form, word, re.IGNORECASE)), None)
         if kind is None or (kind in words and kind != "date"):
             raise ValueError(text)
-        words[kind] = f"{words[kind]} {word}" if kind in words else word
+        if kind == "offset":
+            zones.insert(0, word)  # an offset is never ambiguous
+        elif kind == "zone":
+            zones.append(word)
+        else:
+            words[kind] = f"{words[kind]} {word}" if kind in words else word
     if not words.keys() & {"clock", "date", "weekday"}:
         raise ValueError(text)
     clocks = list(_readings(words.get("clock", "00:00"), _CLOCKS))
     if not clocks:
         raise ValueError(text)
-    return _Parts(clocks[0].time(), words.get("date"), words.get("weekday"), words.get("offset") or words.get("zone"))
+    return _Parts(clocks[0].time(), words.get("date"), words.get("weekday"), zones[0] if zones else None, tuple(zones[1:]))
 
 
 def _readings(text: str, forms: Sequence[str]) -> Iterator[datetime]:
@@ -161,11 +175,7 @@ def _readings(text: str, forms: Sequence[str]) -> Iterator[datetime]:
 
 def _moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> datetime:
     """Returns the one moment that the parts mean. Raises UsageError if there are several or none, and ValueError."""
-    zones = time_zones.meanings(parts.zone, now.year)
-    if not zones:
-        raise UsageError(
-            f'"{text}" is not a time', detail=f'"{parts.zone}" is no known time zone', hint=_examples(past=past)
-        )
+    zones = _zones(text, parts.zone, now.year, past=past)
     clocks = [(zone, datetime.combine(_day(parts, zone, now, past=past), parts.clock)) for zone in zones]
     moments = sorted({moment for zone, clock in clocks for moment in zone.moments(clock) if zone.fits(moment)})
     if parts.day is None:  # of an hour that occurs twice, one may be over already
@@ -183,6 +193,23 @@ def _moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> datetime:
     else:
         cause = f"on {clock.date()} the clocks skip {clock:%H:%M}, because summer time begins"
     raise UsageError(f'"{text}" does not exist', detail=cause, hint=_choose_from(nearest))
+
+
+def _zones(text: str, word: str | None, year: int, *, past: bool) -> list[Zone]:
+    """Returns the zones that a word of the text can mean. Raises UsageError if there is none."""
+    zones = time_zones.meanings(word, year)
+    if not zones:
+        raise UsageError(f'"{text}" is not a time', detail=f'"{word}" is no known time zone', hint=_examples(past=past))
+    return zones
+
+
+def _check_further_zones(text: str, parts: _Parts, moment: datetime, *, past: bool) -> None:
+    """Raises UsageError if the text names two zones whose clocks differ at that moment."""
+    for word in parts.further_zones:
+        offsets = {moment.astimezone(zone.rules).utcoffset() for zone in _zones(text, word, moment.year, past=past)}
+        if moment.utcoffset() not in offsets:
+            detail = f"{parts.zone} and {word} are different time zones"
+            raise UsageError(f'"{text}" is ambiguous', detail=detail, hint="Leave one of them out.")
 
 
 def _choose_from(moments: Sequence[datetime]) -> str:

@@ -10,6 +10,7 @@ from pgctl.model import event_text, events, leader_change
 from pgctl.model.events import Event, Journal
 from pgctl.model.history import HistoryLine
 from pgctl.model.leader_change import time_of
+from pgctl.primitives.units import show_moment
 
 NO_CHANGE = "No change of leader is recorded."
 _COLUMNS = (
@@ -43,7 +44,7 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
     if not journal.known:
         lines = ["There is no event history. The leader's agent has not written one yet, or the leader runs Patroni."]
     elif not selected:
-        lines = ["No event is recorded for this time."]
+        lines = [f"No event is recorded since {show_moment(since)}." if since else "No event is recorded."]
     else:
         lines = [_line(journal, event) for event in selected]
     table = Table(_COLUMNS, tuple(_row(event) for event in selected))

@@ -76,3 +76,13 @@ wal_sender_timeout wal_skip_threshold wal_summary_keep_time wal_sync_method wal_
 work_mem xmlbinary xmloption
 """
 NAMES = tuple(_TEXT.split())
+
+_LISTS = """
+backtrace_functions createrole_self_grant datestyle debug_io_direct listen_addresses local_preload_libraries
+log_connections log_destination log_min_messages oauth_validator_libraries output_plugin_libraries pgaudit.log
+plpgsql.extra_errors plpgsql.extra_warnings restrict_nonsystem_relation_kind search_path session_preload_libraries
+shared_preload_libraries synchronized_standby_slots synchronous_standby_names temp_tablespaces unix_socket_directories
+wal_consistency_checking
+"""
+LISTS = frozenset(_LISTS.split())
+"""The parameters whose value is a list with commas, in lower case."""

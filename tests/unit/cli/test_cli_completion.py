@@ -105,3 +105,9 @@ def test_nothing_and_soon_without_a_store(cluster: FakeCluster, budgets) -> None
     assert max(budgets) <= 0.5
     cluster.config.write_text("{", encoding="utf-8")
     assert offered(cluster, "restart", "") == set()
+
+
+@pytest.mark.parametrize("words", [["-c"], ["list", "-c"], ["edit-config", "--apply"], ["query", "-f"]])
+def test_the_shell_completes_a_file_name(words: list[str]) -> None:
+    complete = ShellComplete(cli, {"obj": CommandContext()}, "pgctl", "_PGCTL_COMPLETE")
+    assert [item.type for item in complete.get_completions(words, "a")] == ["file"]

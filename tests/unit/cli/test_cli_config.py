@@ -67,7 +67,7 @@ def test_a_file_that_no_store_would_take_is_not_even_parsed(prod, tmp_path):
     file = tmp_path / "large.yaml"
     file.write_text("- [" * 2_000_000)
     refused = prod.run("edit-config", "--replace", str(file), "--force")
-    assert refused.exit_code == 1 and f"{file} is too large: more than 4 MB" in refused.stderr
+    assert refused.exit_code == 1 and f"{file}: it is too large: the limit is 4 MB" in refused.stderr
 
 
 def test_apply_merges_and_replace_replaces(prod: FakeCluster, tmp_path: Path) -> None:

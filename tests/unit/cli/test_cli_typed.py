@@ -1,26 +1,31 @@
 """What is typed is what is meant: values, times, and the options that every command has."""
 
+import io
 import json
+import os
 from datetime import UTC, datetime
 
 import pytest
 
+from pgctl.backup.cli import enable
 from pgctl.cli.commands.control import edit_config
 from pgctl.cli.commands.control.edit_config import apply_edits
-from pgctl.cli.output import formats, times
+from pgctl.cli.output import formats, prompt, times
 from pgctl.config import build, load
 from pgctl.config.reader import Reader
 from pgctl.model import settings
 from pgctl.model.values import postgresql_section
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import parameters
+from pgctl.primitives.errors import UsageError
+from pgctl.setup import placement
 
 MONDAY_NOON = datetime(2030, 1, 7, 12, tzinfo=UTC)
 
 
-def parameter(typed):
-    changed = apply_edits({}, (), [f"app.x={typed}"], None, None)
-    return changed.get("postgresql", {}).get("parameters", {}).get("app.x")
+def parameter(typed, name="app.x"):
+    changed = apply_edits({}, (), [f"{name}={typed}"], None, None)
+    return changed.get("postgresql", {}).get("parameters", {}).get(name)
 
 
 @pytest.mark.parametrize(
@@ -49,10 +54,9 @@ def test_a_setting_is_not_read_to_the_base_60(prod):
 @pytest.mark.parametrize(
     ("typed", "for_server"),
     [
-        ("[app, public]", "app,public"),
-        ('["$user", public] ', "$user,public"),
-        ("[no, 1.10]", "no,1.10"),
-        ("[]", ""),
+        ('["a","b"]', '["a","b"]'),
+        ("[time=%m, pid=%p] ", "[time=%m, pid=%p] "),
+        ("[]", "[]"),
         ("'[1, 2]'", "[1, 2]"),
         ("[%p] [%u]", "[%p] [%u]"),
         ('[{"a": 1}]', '[{"a": 1}]'),
@@ -172,6 +176,12 @@ def test_a_password_that_yaml_converts_is_kept_with_a_warning(tmp_path):
         ("+30m", "01-07T12:30", None),
         ("+1h30m", "01-07T13:30", None),
         ("30m", None, "01-07T11:30"),
+        ("02:00 (UTC-05:00)", "01-08T07:00", "01-07T07:00"),
+        ("02:00 (Asia/Tokyo)", "01-07T17:00", "01-06T17:00"),
+        ("02:00 UTC +1 (Sunday)", "01-13T01:00", "01-06T01:00"),
+        ("02:00 CET (UTC+1)", "01-08T01:00", "01-07T01:00"),
+        ("02:00 GMT+0100 (Central European Standard Time)", "01-08T01:00", "01-07T01:00"),
+        ("in 1 month", "02-06T12:00", None),
         ("030min", None, "01-07T11:30"),
     ],
 )
@@ -202,3 +212,91 @@ def test_a_refusal_is_json_and_a_dry_run_refuses_alike(prod):
         assert (result.exit_code, json.loads(result.stdout)["result"]) == (1, "refused")
         assert "in the past" in result.stdout and "in the past" in result.stderr
     assert "--role" in json.loads(prod.run("restart", "--role", "boss", "-f", "json").stdout)["error"]
+
+
+@pytest.mark.parametrize(
+    ("typed", "for_server"),
+    [("[app, public]", "app,public"), ('["$user", public] ', "$user,public"), ("[no, 1.10]", "no,1.10"), ("[]", "")],
+)
+def test_a_parameter_that_is_a_list_may_have_brackets(typed, for_server):
+    assert parameters.as_text(parameter(typed, "Search_Path")) == for_server
+
+
+@pytest.mark.parametrize("text", ["02:00 (Berlin time)", "02:00+01:00 (UTC)", "02:00 UTC CET", "02:00 +01:00 tomorow"])
+def test_no_word_of_a_time_is_dropped(text):
+    with pytest.raises(UsageError, match="time zone"):
+        times.parse(text, MONDAY_NOON)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("switchover", "--candidate", ""),
+        ("switchover", "--scheduled", " "),
+        ("switchover", "--leader", ""),
+        ("switchover", ""),
+        ("restart", ""),
+        ("restart", "-c", ""),
+        ("-d", "", "restart"),
+        ("recover", "--to", "1h", "--member", ""),
+    ],
+)
+def test_an_unset_shell_variable_is_not_the_default(prod, words):
+    result = prod.run(*words, "--yes")
+    assert result.exit_code == 2 and "is empty" in result.stderr
+    assert not any(agent.changes() for agent in prod.agents.values())
+
+
+def test_a_command_that_only_shows_takes_an_empty_value(prod):
+    assert len(prod.rows("history", "", "--since", "")) == 2
+
+
+def test_tags_and_a_delay_as_people_write_them():
+    read = placement.read(None, ["nofailover,nosync", "racks=a,b, clonefrom=yes"])
+    assert read.tags == {"nofailover": True, "nosync": True, "racks": "a,b", "clonefrom": True}
+    assert placement.read(None, (), "1h30m").delay == "90min"
+
+
+@pytest.mark.parametrize("text", ["nofailover: true", "nofailover nosync", "nosync,mine", "a,b", "nosync,nosync=no"])
+def test_a_tag_that_would_do_nothing_is_refused(text):
+    with pytest.raises(UsageError):
+        placement.read(None, [text])
+
+
+def test_a_retention_is_stored_in_seconds_and_a_short_one_is_explained():
+    assert enable._retention(enable.Ordinal.FIRST, "3 months") == {"backup_retention": 90 * 86400}
+    with pytest.raises(UsageError, match="it means 30 s, and the least is 24 h"):
+        enable._retention(enable.Ordinal.FIRST, "30")
+
+
+def test_history_says_that_there_are_earlier_changes(prod):
+    assert "since 2031-01-01 00:00:00 UTC, but 2 earlier changes" in prod.run("history", "--since", "2031-01-01 UTC").stdout
+
+
+@pytest.mark.parametrize("words", [("list", "-c"), ("query", "-f"), ("edit-config", "--apply")])
+def test_a_huge_file_is_refused_with_the_limit(prod, tmp_path, words):
+    file = tmp_path / "huge"
+    file.touch()
+    os.truncate(file, 2**40)
+    assert "it is too large: the limit is" in prod.run(*words, str(file)).stderr
+
+
+def test_a_dense_file_is_refused_with_the_limit(prod):
+    result = prod.run("edit-config", "--apply", "-", input=f"a: [{'1,' * 1_900_000}]")
+    assert result.exit_code == 1 and "more than 100000 names and values" in result.stderr
+
+
+def test_a_question_waits_until_a_pipe_has_been_read(monkeypatch):
+    reading, writing = os.pipe()
+    with open(reading, "rb", buffering=0) as tee, open(writing, "w") as stdout:
+        screen = io.StringIO()
+        screen.isatty = lambda: True
+        os.set_blocking(reading, False)
+        monkeypatch.setattr("sys.stdout", stdout)
+        monkeypatch.setattr("sys.stderr", screen)
+        monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+        monkeypatch.setattr(prompt.SystemClock, "sleep", lambda *_: screen.write((tee.read(2) or b"").decode()))
+        os.write(writing, b"table\n")
+        prompt.confirm("Go?")
+        monkeypatch.undo()
+    assert screen.getvalue() == "table\nGo? [y/N]: "

@@ -76,10 +76,6 @@ def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
     return "".join(difflib.unified_diff(texts[0], texts[1], "stored", "new"))
 
 
-_LONGEST_TEXT = 4 * 1024**2
-"""Bytes. This is four times what any DCS accepts, which allows for comments and blanks."""
-
-
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Offers `name=` for each cluster-wide setting, with its meaning."""
     rows = {row.name: row.meaning for row in settings.TABLE if row.name != "postgresql"}
@@ -179,7 +175,7 @@ def apply_edits(
 
 
 def _read_document(context: CommandContext, path: str) -> dict[str, object]:
-    text = options.read_file(path, limit=_LONGEST_TEXT)
+    text = options.read_file(path)
     return document(context, text, "stdin" if path == "-" else path)
 
 

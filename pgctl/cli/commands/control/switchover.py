@@ -13,7 +13,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import failover_checks, sites
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.forecast import cautions, of_switchover, switchover_steps
+from pgctl.model.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 
@@ -134,7 +134,10 @@ def _request(
     if not force:
         expected = of_switchover(cluster, as_of_now, statuses, action)
         lines = (*switchover_steps(cluster, as_of_now, statuses), *forecast.costs(expected))
-        forecast.confirm(context, cluster, f"{action.capitalize()} {cluster.scope}{at}?", *lines)
+        chosen = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
+        forecast.confirm(
+            context, cluster, f"{action.capitalize()} {cluster.scope} to {request.destination or chosen}{at}?", *lines
+        )
     context.sent_requests.append(f"{action} of {cluster.scope}{at}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     return context.print_output(render(cluster.scope, action, request, result))

@@ -17,6 +17,7 @@ from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import LEADER_CHANGES, Journal
 from pgctl.model.history import History, HistoryLine
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
+from pgctl.primitives.units import show_count, show_moment
 from pgctl.rest import schema
 
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
@@ -51,14 +52,24 @@ def history(
         text = None if events else without_store.last_reading(context, scope, schema.HISTORY)
         if text is None:
             raise
-        lines = _select(cluster_documents.read_history(text), Journal(), start, limit)
-        context.print_output((events_view.timelines if summary else render)(lines, Journal()))
+        context.print_output(_changes(cluster_documents.read_history(text), Journal(), start, limit, summary=summary))
         return without_store.report_error(context, error)
     if events:
         return context.print_output(events_view.render(found.journal, start, limit))
-    lines = _select(found.history, found.journal, start, limit)
     for_people = summary or watch.for_people(context)
-    return context.print_output((events_view.timelines if for_people else render)(lines, found.journal))
+    return context.print_output(_changes(found.history, found.journal, start, limit, summary=for_people))
+
+
+def _changes(
+    history: History, journal: Journal, since: datetime | None, limit: int | None, *, summary: bool
+) -> CommandOutput:
+    """Returns the selected changes of leader. If `since` leaves none, people read that there are earlier ones."""
+    lines = _select(history, journal, since, limit)
+    output = (events_view.timelines if summary else render)(lines, journal)
+    if lines or since is None or not history.lines:
+        return output
+    earlier = show_count(len(history.lines), "earlier change")
+    return output._replace(pretty=(f"The history has no change of leader since {show_moment(since)}, but {earlier}.",))
 
 
 def _select(history: History, journal: Journal, since: datetime | None, limit: int | None) -> list[HistoryLine]:

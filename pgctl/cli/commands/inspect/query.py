@@ -17,13 +17,15 @@ from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 _PROBE_TIMEOUT = 5.0
+_LONGEST_SQL = 32 * 1024**2
+"""Bytes. The file is sent as one query, and is in memory several times on the way."""
 _STANDBYS = ("replica", "standby", "standby-leader")
 
 
 @options.command("query", formatted=False)
 @options.cluster_and_member
 @click.option("-c", "--command", metavar="SQL", help="The SQL to run.")
-@click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run.  [-: stdin]")
+@click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run, of at most 32 MB.  [-: stdin]")
 @options.output_format("tsv", name="")
 @click.option("--delimiter", default="\t", help="The separator of columns in tsv.  [default: tab]")
 @click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
@@ -63,7 +65,7 @@ def query(
     """
     if (command is None) == (file is None):
         raise UsageError("give either --command or --file")
-    sql = command if command is not None else options.read_file(file or "")
+    sql = command if command is not None else options.read_file(file or "", limit=_LONGEST_SQL)
     password = prompt.ask_password() if ask_password else None
     show = context.show_value or _cell
     login = session.login(context, username, password, dbname)
