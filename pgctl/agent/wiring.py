@@ -28,7 +28,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import removed_members, stop_server
+from pgctl.agent.workers import analyzer, prewarm, removed_members, stop_server
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -69,7 +69,7 @@ def _start_inspector(runner: LongCommands, _leads: Callable[[], bool]) -> None:
 
 
 FEATURES = extension.combined(
-    (*features.load("agent.extension", "EXTENSION"), extension.Extension(periodic=(_start_inspector,)))
+    (*features.load("agent.extension", "EXTENSION"), extension.Extension(periodic=(_start_inspector, analyzer.start)))
 )
 
 _NAME_CHECK = Seconds(3.0)
@@ -107,6 +107,7 @@ class Agent:
             {
                 schema.NOTIFY: self._notifier.test,
                 schema.STOP: stop_server.stop,
+                schema.PREWARM: prewarm.read_pages,
                 schema.REINITIALIZE_CHECK: lambda runner, _: {"data_go_first": runner.server.why_data_go_first()},
                 **extensions.long_commands,
             },

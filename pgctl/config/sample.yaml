@@ -181,6 +181,8 @@ bootstrap:
     # maximum_delay_on_syncnode: 3  # how long a synchronous standby may take to confirm WAL before a faster one replaces it; 0 means no limit
     # failover_catchup_timeout: 10  # how long a candidate may fetch missing WAL from a member that cannot be promoted; 0 turns that off
     # primary_probe_timeout: 30  # how long a running primary may fail to accept connections or commits before it is restarted or replaced; 0 turns the probe off
+    # prewarm_timeout: 10  # how long the candidate of a switchover may read the primary's hot pages beforehand; 0 turns that off
+    # analyze_after_promotion: true  # slowly analyze the tables of a new primary, so that autovacuum finds their dead rows
     # backup_full_interval: 604800  # the time between two full backups; with 0 they are taken only on request
     # backup_incremental_interval: 86400  # the time between two incremental backups; with 0 they are taken only on request
     # backup_offset: 3600  # the intervals of backups and restore tests count from this long after Sunday 00:00 UTC

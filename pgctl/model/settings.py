@@ -33,6 +33,8 @@ class Settings(NamedTuple):
     primary_stop_timeout: float = 0
     primary_probe_timeout: float = 30
     primary_race_backoff: float = 0
+    prewarm_timeout: float = 10
+    analyze_after_promotion: bool = True
     check_timeline: bool = False
     synchronous_mode: SyncMode = SyncMode.OFF
     synchronous_mode_strict: bool = False
@@ -176,6 +178,17 @@ TABLE: tuple[Setting, ...] = (
         Kind.SECONDS,
         "how long a standby delays the election while it still receives WAL from the old primary",
         0,
+    ),
+    Setting(
+        "prewarm_timeout",
+        Kind.SECONDS,
+        "how long the candidate of a switchover may read the primary's hot pages beforehand; 0 turns that off",
+        0,
+    ),
+    Setting(
+        "analyze_after_promotion",
+        Kind.FLAG,
+        "slowly analyze the tables of a new primary, so that autovacuum finds their dead rows",
     ),
     Setting("synchronous_mode", Kind.SYNC, "use synchronous replication, and promote only synchronous standbys"),
     Setting("synchronous_mode_strict", Kind.FLAG, "let commits wait while there is no synchronous standby"),

@@ -20,7 +20,7 @@ from greenlet import getcurrent
 from pgctl.agent import wiring
 from pgctl.agent.fencing import guard, record, signals
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.agent.workers import host_watch, prober
+from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
 from pgctl.primitives import threads
 from pgctl.upgrade.agent import jobs as upgrade_jobs
@@ -63,6 +63,7 @@ SUBSTITUTES = (
     (host_watch, "_half_open", network.ProbeSocket),
     (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),
     (host_watch, "resolver", SimpleNamespace(addresses=lambda name: (name,))),
+    (prewarm, "prewarm", SimpleNamespace(list_hot_regions=lambda *_: [])),
     (prober, "serving", local_server.SERVING),
     (prober, "postmasters", local_server.POSTMASTERS),
     (upgrade_jobs, "data_upgrade", upgrade_model.DataUpgrade),

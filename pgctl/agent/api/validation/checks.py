@@ -15,7 +15,7 @@ from pgctl.agent.api.validation.request import (
     flag,
 )
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.model import failsafe
+from pgctl.model import failsafe, hot_pages
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failsafe import Ping
 from pgctl.model.member import Role
@@ -83,6 +83,15 @@ def forget(change: ChangeRequest) -> AcceptedCommand:
     if name is None:
         raise Refused(400, "member should be the name of the member to forget")
     return accepted(change, {"member": name})
+
+
+def prewarm(change: ChangeRequest) -> AcceptedCommand:
+    body = body_of(change, required=True)
+    regions = hot_pages.read_regions(body.get("regions"))
+    timeout = json_values.seconds(body.get("timeout"))
+    if regions is None or not timeout:
+        raise Refused(400, "regions should list the pages to read, and timeout should be a positive number of seconds")
+    return accepted(change, {"regions": regions}, min(timeout, hot_pages.LONGEST))
 
 
 def notify(change: ChangeRequest) -> AcceptedCommand:

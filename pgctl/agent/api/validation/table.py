@@ -23,6 +23,7 @@ ROUTES: Routes = {
     ("POST", schema.SWITCHOVER): Route(_OPERATE, checks.switchover, "switchover"),
     ("POST", schema.FAILOVER): Route(_OPERATE, checks.switchover, "switchover"),
     ("DELETE", schema.SWITCHOVER): Route(_OPERATE, checks.plain, "unschedule_switchover"),
+    ("POST", schema.PREWARM): Route(_OPERATE, checks.prewarm, "begin_long"),
     ("POST", schema.FAILSAFE): Route(_OPERATE, checks.promise),
     ("POST", schema.FORGET): Route(_OPERATE, checks.forget, "forget"),
     ("POST", schema.NOTIFY): Route(_OPERATE, checks.notify, "begin_long"),

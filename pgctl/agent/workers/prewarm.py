@@ -1,0 +1,86 @@
+"""Has the candidates of a switchover read the primary's hot pages: the leader's part, and the answer to `POST /prewarm`."""
+
+import logging
+from collections.abc import Callable, Collection
+from typing import cast
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.model.hot_pages import LONGEST, Region
+from pgctl.model.values import json_values
+from pgctl.postgresql.operations import prewarm
+from pgctl.postgresql.run import Cancelled
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Seconds, show_bytes, show_list
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall, CallResult
+
+log = logging.getLogger(__name__)
+
+_CANCELLED_WITHIN = Seconds(0.1)
+_TIME_TO_ANSWER = 0.3
+"""A candidate stops reading so many seconds before its time is up."""
+_UNKNOWN_ROUTE = (404, 501)
+
+
+def warm_candidates(
+    services: SharedServices, candidates: Collection[str], cancelled: Cancelled, tell_step: Callable[[str], None]
+) -> None:
+    """Returns once these members have read the hot pages, after `prewarm_timeout`, or when cancelled. Never raises."""
+    try:
+        _warm(services, candidates, cancelled, tell_step)
+    except PgctlError as error:
+        if not cancelled():
+            log.warning("the switchover continues without prewarming: %s", error.with_hint)
+    except Exception:
+        log.exception("the switchover continues without prewarming, after an unexpected error")
+
+
+def _warm(
+    services: SharedServices, candidates: Collection[str], cancelled: Cancelled, tell_step: Callable[[str], None]
+) -> None:
+    cluster = services.published_state.last_cluster
+    if cluster is None or not cluster.settings.prewarm_timeout:
+        return
+    timeout = Seconds(min(cluster.settings.prewarm_timeout, LONGEST))
+    deadline = services.clock.now() + timeout
+    urls = {member.name: member.api_url for member in cluster.members if member.name in candidates and member.api_url}
+    regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if urls else []
+    left = Seconds(deadline - services.clock.now())
+    if not regions or left <= 0:
+        return
+    tell_step(f"waiting for {show_list(list(urls))} to read the hot pages; clients continue")
+    body = {"timeout": left, "regions": regions}
+    calls = [ApiCall(name, url, "POST", schema.PREWARM, body) for name, url in urls.items()]
+    for call, pending in [(call, services.client.begin(call, budget=left)) for call in calls]:
+        result = pending.answer(Seconds(0))
+        while result is None and services.clock.now() < deadline:
+            if cancelled():
+                return
+            result = pending.answer(_CANCELLED_WITHIN)
+        log.info("%s %s", call.name, _describe(result or CallResult(call, problem="no answer within prewarm_timeout")))
+
+
+def _describe(result: CallResult) -> str:
+    if result.response is None:
+        return f"may not have read the hot pages: {result.problem}"
+    if result.response.status in _UNKNOWN_ROUTE:
+        return "cannot read the hot pages, because it runs Patroni or an earlier pgctl"
+    if result.response.status != 200:
+        return f"could not read the hot pages: {result.response.text.strip()}"
+    size = show_bytes(json_values.number(result.document.get("bytes")))
+    if json_values.flag(result.document.get("complete")):
+        return f"has read the hot pages  size={size}"
+    return f"has read as many hot pages as prewarm_timeout and its memory allow  size={size}"
+
+
+def read_pages(runner: LongCommands, command: Command) -> Document:
+    """Fills at most half of the memory, or the last pages would evict the first and hottest. Raises ServerError."""
+    size, complete = prewarm.read_into_cache(
+        runner.server.instance.data_dir,
+        cast(list[Region], command.body["regions"]),
+        runner.services.published_state.last_view.host.memory // 2,
+        lambda: runner.stopped() or runner.clock.now() >= command.deadline - _TIME_TO_ANSWER,
+    )
+    return {"bytes": size, "complete": complete}

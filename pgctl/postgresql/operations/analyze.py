@@ -1,0 +1,141 @@
+"""Slowly analyzes the tables that have not been analyzed since the server's promotion.
+
+Autovacuum chooses tables by their counts of dead and changed rows, and those are not replicated. ANALYZE estimates the dead
+rows again. Nothing is stored about the progress: the server knows when it last analyzed each table, and the timeline's
+history file is as old as the promotion.
+
+Unlike autovacuum, ANALYZE does not give way to a session that needs its lock, and all clients of the table would queue
+behind that session. So a second session watches it, and cancels it.
+"""
+
+import logging
+from contextlib import suppress
+
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection, inspection
+from pgctl.postgresql.sql.connection import Connection, QueryFailed
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
+
+log = logging.getLogger(__name__)
+
+_ANSWER_WITHIN = 60.0
+_TABLE_WITHIN = 6 * 3600.0
+"""The sample does not grow with the table. With the highest statistics target it takes one to three hours."""
+_WATCH_EVERY = Seconds(0.25)
+_LONGEST_REST = 0.25
+_TRANSIENT = ("55P03", "57", "53", "40", "08")
+"""SQLSTATEs and their classes: a lock timeout, a cancellation, a lack of resources, a deadlock, a lost connection."""
+
+_AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setting('track_counts')::bool"
+_PREPARE = """
+SET synchronous_commit = local; SET lock_timeout = '100ms'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 100;
+SET vacuum_cost_page_hit = 1; SET vacuum_cost_page_miss = 10; SET vacuum_cost_page_dirty = 20;
+SELECT pg_backend_pid(), oid FROM pg_database WHERE datname = current_database()"""
+"""These costs allow 1000 page reads a second."""
+_TABLES = """
+SELECT oid::regclass::text FROM pg_class, pg_stat_file(pg_relation_filepath(oid), true) file
+WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::regclass
+  AND file.size >= pg_size_bytes(CASE WHEN oid < 16384 THEN '8MB' ELSE '64kB' END)
+  AND true = ALL (SELECT option_value::bool FROM pg_options_to_table(reloptions) WHERE option_name = 'autovacuum_enabled')
+  AND greatest(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid), '-infinity')
+      <= (SELECT coalesce(modification + '1s', '-infinity') FROM pg_stat_file(%s, true))
+ORDER BY file.size, oid"""
+"""pg_relation_size would wait for locks. A file's time is rounded down to seconds. OIDs below 16384 are the catalogs'."""
+_IN_THE_WAY = """
+WITH locks AS (SELECT * FROM pg_locks)
+SELECT EXISTS (SELECT FROM locks held JOIN locks wanted USING (database, relation)
+               WHERE held.pid = %s AND held.granted AND NOT wanted.granted),
+       EXISTS (SELECT FROM locks WHERE classid = 'pg_database'::regclass AND objid = %s
+               AND mode IN ('ShareLock', 'AccessExclusiveLock'))"""
+"""The second column is for a statement that drops, renames or copies the database. It fails unless all sessions leave."""
+
+
+class Analysis:
+    """The work after one promotion. `analyzed` counts the tables that are done."""
+
+    def __init__(self, timeline: int) -> None:
+        self.analyzed = 0
+        self._history_file = f"pg_wal/{timeline:08X}.history"
+        self._finished_databases: set[str] = set()
+
+    def proceed(self, instance: Instance) -> None:
+        """Does all that can be done now, until `instance.cancelled`. Raises ServerError if something is left."""
+        problems = []
+        with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN)) as watcher:
+            if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_ANSWER_WITHIN))[0]:
+                return
+            databases = inspection.databases(watcher, instance.after(_ANSWER_WITHIN))
+            for database in (each for each in databases if each not in self._finished_databases):
+                try:
+                    self._analyze_database(instance, watcher, database)
+                    self._finished_databases.add(database)
+                except ServerError as error:
+                    if instance.cancelled() or watcher.closed:
+                        raise
+                    problems.append(f'in the database "{database}": {error}')
+                instance.clock.sleep(Seconds(_LONGEST_REST))
+        if problems:
+            raise ServerError(problems[0])
+
+    def _analyze_database(self, instance: Instance, watcher: Connection, database: str) -> None:
+        postponed = []
+        with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN), database=database) as conn:
+            session = _WatchedSession(instance, conn, watcher)
+            for (table,) in session.run(_TABLES, [self._history_file]):
+                try:
+                    session.run(f"ANALYZE {table}")
+                    self.analyzed += 1
+                except QueryFailed as error:
+                    if error.sqlstate.startswith(_TRANSIENT):
+                        postponed.append(f"{table}: {error}")
+                    else:  # the message may quote a row
+                        log.warning('could not analyze %s in "%s"  sqlstate=%s', table, database, error.sqlstate)
+        if postponed:
+            raise ServerError(postponed[0])
+
+
+class _WatchedSession:
+    """A throttled session that gives way to all others."""
+
+    def __init__(self, instance: Instance, conn: Connection, watcher: Connection) -> None:
+        self._instance = instance
+        self._conn = conn
+        self._watcher = watcher
+        self._pid, self._database_oid = conn.row(_PREPARE, None, instance.after(_ANSWER_WITHIN))
+        self._watch_at = instance.after(_WATCH_EVERY)
+
+    def run(self, sql: str, parameters: list[str] | None = None) -> list[connection.Row]:
+        """Runs a statement, and rests, because the costs do not count processor time. Raises ServerError."""
+        clock = self._instance.clock
+        self._give_way()
+        begun = clock.now()
+        deadline = self._instance.after(_TABLE_WITHIN)
+        try:
+            rows = self._conn.rows(sql, parameters, deadline, every=_WATCH_EVERY, meanwhile=self._give_way)
+        except QueryFailed:
+            raise
+        except ServerError:
+            self._cancel()  # the server would not notice that the connection is closed
+            raise
+        clock.sleep(Seconds(min(clock.now() - begun, _LONGEST_REST)))
+        return rows
+
+    def _give_way(self) -> None:
+        """Cancels a statement that blocks another session. Raises ServerError if this session must end."""
+        instance = self._instance
+        if instance.cancelled():
+            raise ServerError("it was interrupted")
+        if instance.clock.now() < self._watch_at:
+            return
+        self._watch_at = instance.after(_WATCH_EVERY)
+        deadline = instance.after(_ANSWER_WITHIN)
+        blocks_table, blocks_database = self._watcher.row(_IN_THE_WAY, [self._pid, self._database_oid], deadline)
+        if blocks_database:
+            raise ServerError("another session needs the database for itself")
+        if blocks_table:
+            self._cancel()
+
+    def _cancel(self) -> None:
+        with suppress(ServerError):
+            self._watcher.rows("SELECT pg_cancel_backend(%s)", [self._pid], self._instance.after(_ANSWER_WITHIN))
