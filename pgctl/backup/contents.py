@@ -3,14 +3,17 @@
 Its exit status proves nothing: `info` exits with 0 without a server, and with a wrong passphrase.
 """
 
+import math
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.backup import continuity
 from pgctl.backup.continuity import Continuity, Range, Wal
+from pgctl.backup.inventory import Ask, Inventory, Known
 from pgctl.backup.repository import STANZA
 from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.wal_files import directory_of
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.backup import FULL, INCREMENTAL, Run
@@ -18,13 +21,10 @@ from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ServerError
 
-Ask = Callable[[Sequence[str], float], Sequence[str]]
-"""Runs pgBackRest without a stanza, for at most so many seconds, and returns its lines. Raises PgctlError."""
-
 QUICKLY = "--io-timeout=3"
 """By default pgBackRest takes four minutes to give up on a server."""
 ANSWER_WITHIN = 20.0
-_LISTED_WITHIN = 300.0
+_CONFIRMED_HOLES = 8
 _UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 _CAUSES = (
@@ -95,6 +95,11 @@ class Archive(NamedTuple):
     def of(self, backup: Backup) -> Stored:
         return next(each for each in self.stored if each.backup == backup)
 
+    def first_segment(self, backup: Backup) -> str:
+        """Returns the segment in which the backup began."""
+        wal = Wal(TimelineHistory(backup.timeline), self.segment_size)
+        return wal.name(wal.needed_by(backup)[0])
+
 
 def read_archives(ask: Ask) -> tuple[Archive, ...]:
     """The archives, the current one last; none in a new repository. Raises ServerError."""
@@ -139,19 +144,9 @@ def _archive(db: Mapping[str, object], backups: Sequence[Mapping[str, object]]) 
     return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored), size)
 
 
-def read_names(ask: Ask, archive: Archive) -> frozenset[str]:
-    """The names of its segments and history files. There may be a million, so not as JSON. Raises ServerError."""
-    paths = ask(["--recurse", "--sort=none", "repo-ls", archive.path], _LISTED_WITHIN)
-    names = (path.rpartition("/")[2] for path in paths)
-    return frozenset(name for name in names if re.match(r"[0-9A-F]{24}|[0-9A-F]{8}\.history", name))
-
-
-def read_time(ask: Ask, archive: Archive, name: str) -> float:
-    """When a segment or a history file was archived; 0 if it is gone. Raises ServerError."""
-    path = archive.path if name.endswith(".history") else f"{archive.path}/{name[:16]}"
-    lines = ask([QUICKLY, "--output=json", f"--filter=^{name}", "repo-ls", path], ANSWER_WITHIN)
-    listed = (about for line in lines for about in json_values.fields(json_values.load(line)).values())
-    return max((json_values.number(json_values.fields(about).get("time")) for about in listed), default=0)
+def read_inventory(ask: Ask, archive: Archive, known: Known | None = None) -> Inventory:
+    """Begins a reading of the archive's WAL. Raises ServerError."""
+    return Inventory(ask, archive.path, archive.segment_size, {} if known is None else known)
 
 
 def read_history(ask: Ask, archive: Archive, name: str) -> TimelineHistory:
@@ -165,10 +160,13 @@ class Contents(NamedTuple):
 
     archive: Archive
     names: Collection[str]
+    """The history files, and the last segment of each timeline."""
     line: TimelineHistory
     restorable: Continuity
     times: Mapping[str, float]
     """When the last segment of each restorable period was archived."""
+    unconfirmed: Collection[Backup] = ()
+    """Earlier backups whose WAL was not all listed, so that it may have holes."""
 
     def until(self, period: Range) -> float:
         return max(period.backups[-1].ended, self.times[period.last])
@@ -178,7 +176,40 @@ class Contents(NamedTuple):
         return Wal(self.line, self.archive.segment_size).number(segment) * self.archive.segment_size
 
 
-def judge(ask: Ask, archive: Archive, names: Collection[str], line: TimelineHistory, archived: str = "") -> Contents:
-    """`archived`: see `continuity.check`. Raises ServerError."""
-    found = continuity.check((each.backup for each in archive.stored), line, names, archive.segment_size, archived)
-    return Contents(archive, names, line, found, {each.last: read_time(ask, archive, each.last) for each in found.ranges})
+def judge(
+    inventory: Inventory,
+    archive: Archive,
+    line: TimelineHistory,
+    archived: str = "",
+    *,
+    to: float = math.inf,
+    label: str | None = None,
+) -> Contents:
+    """Reads as much of the archive as a restore needs: from the last backup, or that of `label`, until `to`.
+
+    The end of the WAL and the last holes are never taken from earlier listings, as more may have arrived since.
+    `archived`: see `continuity.check`. Raises ServerError.
+    """
+    backups = [each.backup for each in archive.stored]
+    while True:
+        unread = inventory.unread
+        files = inventory.files
+        found = continuity.check(backups, line, files, archive.segment_size, archived)
+        edges = [name for hole in found.holes[-_CONFIRMED_HOLES:] for name in (hole.first, hole.last)]
+        edges += [period.last for period in found.ranges[-1:]]
+        first, last = map(directory_of, _replayed(archive, found, to, label))
+        if not inventory.read([*map(directory_of, edges), *(name for name in unread if first <= name <= last)]):
+            break
+    times = {period.last: inventory.read_time(period.last) for period in found.ranges}
+    newest_unread = max((name for name in unread if name < first), default="")
+    unconfirmed = [each for each in backups if directory_of(archive.first_segment(each)) <= newest_unread]
+    return Contents(archive, files.landmarks, line, found, times, unconfirmed)
+
+
+def _replayed(archive: Archive, found: Continuity, to: float, label: str | None) -> tuple[str, str]:
+    """Returns the first segment of such a restore, and one after which it needs none. They are empty if it has no backup."""
+    for period in reversed(found.ranges):
+        if eligible := [each for each in period.backups if each.ended <= to and label in (None, each.label)]:
+            later = (archive.first_segment(each) for each in period.backups if archive.of(each).run.started > to)
+            return archive.first_segment(eligible[-1]), next(later, period.last)
+    return "", ""

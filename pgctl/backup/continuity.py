@@ -7,19 +7,18 @@ target it reports no error. Source: PostgreSQL 15, xlogrecovery.c (XLogFileReadA
 """
 
 import re
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator
-from itertools import groupby, pairwise
+from itertools import groupby
 from typing import NamedTuple
 
 from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.wal_files import SEGMENT, WalFiles
 from pgctl.model import timeline as timelines
 from pgctl.model.timeline import TimelineHistory
 
 SEGMENT_SIZE = 16 * 1024 * 1024
 """PostgreSQL's default."""
-_SEGMENT = r"([0-9A-F]{24})(?:-[0-9a-f]{40})?(?:\.(?:gz|bz2|lz4|xz|zst))?"
-"""The file of a complete segment, also with pgBackRest's checksum, and compressed."""
 
 
 class Hole(NamedTuple):
@@ -61,6 +60,14 @@ class Continuity(NamedTuple):
         """The range that reaches the end of the archive. Without one, only a new backup protects what is written now."""
         return next((each for each in self.ranges if each.hole is None), None)
 
+    def expecting_after(self, segment: str) -> "Continuity":
+        """Takes a last hole that lies after this segment for the end of the archive: parallel uploads end out of order."""
+        hole = self.ranges[-1].hole if self.ranges else None
+        if hole is None or hole.first <= segment or hole.first.endswith(".history"):
+            return self
+        ranges = (*self.ranges[:-1], self.ranges[-1]._replace(hole=None))
+        return self._replace(ranges=ranges, holes=self.holes[: self.holes.index(hole)])
+
 
 class Wal(NamedTuple):
     """The segments of one timeline history, which are numbered from the beginning of the WAL."""
@@ -87,8 +94,20 @@ class Wal(NamedTuple):
 
     def numbers(self, names: Iterable[str]) -> list[int]:
         """The segments of this history among these file names, sorted."""
-        segments = (found[1] for name in names if (found := re.fullmatch(_SEGMENT, name)))
+        segments = (found[1] for name in names if (found := re.fullmatch(SEGMENT, name)))
         return sorted({number for name in segments if self.name(number := self.number(name)) == name})
+
+    def runs(self, files: WalFiles) -> Iterator[range]:
+        """Yields the runs of consecutive segments that these files have of this history, in order."""
+        for directory, run in files.runs():
+            timeline = int(directory[:8], 16)
+            start = self.number(f"{directory}{run.start:08X}")
+            numbers = range(start, start + len(run))
+            if not self.timeline(numbers[0]) == timeline == self.timeline(numbers[-1]):
+                begin = bisect_left(numbers, timeline, key=self.timeline)
+                numbers = numbers[begin : bisect_right(numbers, timeline, key=self.timeline)]
+            if numbers:
+                yield numbers
 
     def needed_by(self, backup: Backup) -> range:
         """The segments without which the backup is not consistent."""
@@ -103,39 +122,33 @@ def history_name(timeline: int) -> str:
     return f"{timeline:08X}.history"
 
 
-def wal_files(names: Iterable[str]) -> set[str]:
-    """The complete segments and the history files among the files of an archive, by their names in pg_wal."""
-    matches = (re.fullmatch(_SEGMENT, name) or re.fullmatch(r"([0-9A-F]{8}\.history)", name) for name in names)
-    return {match[1] for match in matches if match}
-
-
 def newest_line(histories: Iterable[TimelineHistory], names: Collection[str]) -> TimelineHistory:
     """The history of the newest timeline that has WAL in the archive, for a caller without a cluster to ask."""
     known = {history.timeline: history for history in histories if history.switches}
-    newest = max((int(name[:8], 16) for name in names if re.fullmatch(_SEGMENT, name)), default=1)
+    newest = max((int(name[:8], 16) for name in names if re.fullmatch(SEGMENT, name)), default=1)
     return known.get(newest, TimelineHistory(newest))
 
 
 def check(
-    backups: Iterable[Backup], line: TimelineHistory, names: Collection[str], size: int = SEGMENT_SIZE, archived: str = ""
+    backups: Iterable[Backup], line: TimelineHistory, files: WalFiles, size: int = SEGMENT_SIZE, archived: str = ""
 ) -> Continuity:
     """What can be restored on the way to the timeline of `line`. Backups of abandoned timelines are left out.
 
-    `names` are the archive's segments and history files, without directories. `archived` is a segment that the server had
-    archived before they were listed; without it, missing segments at the very end cannot be told from those yet to come.
+    `archived` is a segment that the server had archived before the files were listed; without it, missing segments at the
+    very end cannot be told from those yet to come.
     """
     line = timelines.in_order(line)
     wal = Wal(line, size)
     own = sorted((each for each in backups if timelines.can_follow(line, each.timeline, each.end_lsn)), key=_age)
     if not own:
         return Continuity()
-    present = wal.numbers(names)
-    end = max([*present[-1:], *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in own)])
+    present = list(wal.runs(files))
+    end = max([*(run[-1] for run in present), *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in own)])
     gaps = list(_gaps(present, min(wal.needed_by(backup)[0] for backup in own), end))
     # Where recovery stops, and why. Without its history file it does not find the way into the last timeline.
     stops = [(gap[0], wal.hole(gap)) for gap in gaps]
     history = history_name(line.timeline)
-    unknown = line.switches and not any(name.startswith(history) for name in names)
+    unknown = line.switches and history not in files.histories
     switch = [(line.switches[-1].lsn // size, Hole(history, history))] if unknown else []
 
     def stop_of(backup: Backup) -> tuple[int, Hole | None]:
@@ -156,8 +169,10 @@ def _age(backup: Backup) -> tuple[int, float]:
     return backup.end_lsn, backup.ended
 
 
-def _gaps(present: list[int], first: int, last: int) -> Iterator[range]:
-    """The runs of numbers from `first` to `last` that are not in the sorted list."""
-    for before, after in pairwise([first - 1, *present[bisect_left(present, first) :], last + 1]):
-        if after - before > 1:
-            yield range(before + 1, after)
+def _gaps(present: Iterable[range], first: int, last: int) -> Iterator[range]:
+    """The runs of numbers from `first` to `last` that are in none of the sorted runs."""
+    expected = first
+    for run in (*present, range(last + 1, last + 2)):
+        if run.start > expected:
+            yield range(expected, run.start)
+        expected = max(expected, run.stop)

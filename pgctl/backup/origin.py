@@ -1,5 +1,6 @@
 """Chooses what a new cluster is restored from when only the repository is left, and how its first agent does that."""
 
+import math
 import shlex
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
@@ -7,8 +8,9 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from pgctl.backup import contents, continuity, repository, service
-from pgctl.backup.contents import Archive, Ask, Contents, Stored
+from pgctl.backup.contents import Archive, Contents, Stored
 from pgctl.backup.continuity import Range
+from pgctl.backup.inventory import Ask
 from pgctl.model import outside_links
 from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import PgctlError
@@ -41,7 +43,7 @@ def choose(ask: Ask, to: datetime | None, label: str | None) -> Origin:
     """The newest backup from before `to`, or the one called `label`. Raises PgctlError."""
     archives, periods = contents.read_archives(ask), []
     for archive in reversed(archives):
-        found = _read(ask, archive, to) if archive.stored else None
+        found = _read(ask, archive, to, label) if archive.stored else None
         for period in reversed(found.restorable.ranges) if found else ():
             assert found is not None
             periods.append(f"from {_text(period.since)} to {_text(found.until(period))}")
@@ -67,13 +69,13 @@ def _text(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).astimezone().isoformat(timespec="seconds")
 
 
-def _read(ask: Ask, archive: Archive, to: datetime | None) -> Contents:
-    names = contents.read_names(ask, archive)
+def _read(ask: Ask, archive: Archive, to: datetime | None, label: str | None) -> Contents:
+    inventory = contents.read_inventory(ask, archive)
+    names = inventory.files.landmarks
     histories = {name: contents.read_history(ask, archive, name) for name in sorted(names) if name.endswith(".history")}
-    later = {
-        each.timeline for name, each in histories.items() if to and contents.read_time(ask, archive, name) > to.timestamp()
-    }
-    return contents.judge(ask, archive, names, _serving_line(list(histories.values()), names, later))
+    later = {each.timeline for name, each in histories.items() if to and inventory.read_time(name) > to.timestamp()}
+    line = _serving_line(list(histories.values()), names, later)
+    return contents.judge(inventory, archive, line, to=to.timestamp() if to else math.inf, label=label)
 
 
 def _serving_line(histories: Sequence[TimelineHistory], names: Collection[str], begun: Collection[int]) -> TimelineHistory:

@@ -160,21 +160,31 @@ def overdue(state: RepositoryState, settings: Settings, now: float) -> str:
 
 
 def with_contents(state: RepositoryState, contents: Contents, waiting: Collection[str]) -> RepositoryState:
-    """`waiting` are the files that the server had yet to archive: they are no hole."""
+    """`waiting` are the files that the server had yet to archive: they are no hole.
+
+    Of old WAL that this primary has yet to list, the state keeps what an earlier reading has found.
+    """
     archive, found = contents.archive, contents.restorable
     usable = [backup for period in found.ranges for backup in period.backups]
     runs = sorted((archive.of(backup).run for backup in (*usable, *found.incomplete)), key=lambda run: run.started)
     latest = found.ranges[-1] if found.ranges else None
     holes = [hole for hole in found.holes if hole.first not in waiting]
     open_ = holes[-1] if holes and found.current is None else None
+    earlier = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
+    confirmed = (
+        backup.ended
+        for backup in (latest.backups if latest else ())
+        if backup not in contents.unconfirmed or 0 < earlier.restorable_from <= backup.ended
+    )
+    gaps = {*earlier.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_)}
     return state._replace(
         identifier=archive.identifier,
-        restorable_from=latest.since if latest else 0,
+        restorable_from=next(confirmed, 0),
         restorable_to=contents.until(latest) if latest else 0,
         last_backup=runs[-1] if runs else None,
         last_full=max((run.started for run in runs if run.kind == FULL), default=0),
         hole=f"the archive lacks WAL {open_}: nothing later can be restored until the next backup" if open_ else "",
-        gaps=tuple(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_),
+        gaps=tuple(sorted(gaps)[-5:]),
         repository_error="",
     )
 

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from pgctl.backup import continuity
 from pgctl.backup.continuity import Hole
 from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.wal_files import WalFiles
 from pgctl.model.timeline import Switch, TimelineHistory
 
 SIZE = 1 << 30  # four segments for each high part of a name, so that names carry over often
@@ -53,7 +54,7 @@ def replayed(backup, line, names):
 @given(archives())
 def test_each_backup_reaches_what_a_recovery_reaches(archive):
     backups, line, names, _ = archive
-    found = continuity.check(backups, line, names, SIZE)
+    found = continuity.check(backups, line, WalFiles.of(names), SIZE)
     said = {backup: each.last for each in found.ranges for backup in each.backups} | dict.fromkeys(found.incomplete)
     assert said == {backup: replayed(backup, line, names) for backup in backups}
     assert all(each.since == min(backup.ended for backup in each.backups) for each in found.ranges)
@@ -62,7 +63,7 @@ def test_each_backup_reaches_what_a_recovery_reaches(archive):
 @given(archives())
 def test_holes_are_exactly_the_segments_lost_since_the_oldest_backup(archive):
     backups, line, names, whole = archive
-    found = continuity.check(backups, line, names, SIZE, archived=whole[LAST])
+    found = continuity.check(backups, line, WalFiles.of(names), SIZE, archived=whole[LAST])
     holes = [hole for hole in found.holes if not hole.first.endswith(".history")]
     listed = [each for hole in holes for each in whole[whole.index(hole.first) : whole.index(hole.last) + 1]]
     first = min(backup.start_lsn for backup in backups) // SIZE
@@ -75,7 +76,7 @@ def test_holes_are_exactly_the_segments_lost_since_the_oldest_backup(archive):
 def test_the_loss_of_the_newest_archived_segments_is_a_hole(lost):
     """No later file shows the gap: only the server knows that it has archived them."""
     backup, whole = Backup("monday", 10, 1, SIZE + 9), [name(1, number) for number in range(6)]
-    found = continuity.check([backup], TimelineHistory(1), whole[:-lost], SIZE, archived=whole[-1])
+    found = continuity.check([backup], TimelineHistory(1), WalFiles.of(whole[:-lost]), SIZE, archived=whole[-1])
     assert found.holes == ((whole[-lost], whole[-1], lost),)
     assert found.current is None and found.ranges[0].last == whole[-lost - 1]
 
@@ -86,14 +87,16 @@ def test_partial_files_and_other_timelines_close_no_hole(archive):
     others = {name(timeline, number) for timeline in range(1, 11) for number in range(LAST + 3)}
     others -= {read_for(line, number) for number in range(LAST + 3)}
     others |= {each + ending for each in whole[:-1] for ending in (".partial", ".partial.gz", ".00000028.backup", ".tmp")}
-    assert continuity.check(backups, line, names | others, SIZE) == continuity.check(backups, line, names, SIZE)
+    assert continuity.check(backups, line, WalFiles.of(names | others), SIZE) == continuity.check(
+        backups, line, WalFiles.of(names), SIZE
+    )
 
 
 def test_a_recovery_that_stopped_before_its_target_timeline_began():
     line = TimelineHistory(3, (Switch(1, 6 * SIZE + 99), Switch(2, 2 * SIZE + 99)))
     kept, abandoned = Backup("kept", 10, 1, SIZE + 9), Backup("abandoned", 20, 1, 4 * SIZE + 9)
     names = ["00000003.history", *(name(1, number) for number in range(6)), name(3, 2), name(3, 3)]
-    assert continuity.check([kept, abandoned], line, names, SIZE) == ((((kept,), name(3, 3), None),), (), ())
+    assert continuity.check([kept, abandoned], line, WalFiles.of(names), SIZE) == ((((kept,), name(3, 3), None),), (), ())
 
 
 def test_a_failover_with_a_hole_until_the_next_backup():
@@ -101,9 +104,9 @@ def test_a_failover_with_a_hole_until_the_next_backup():
     old, new = Backup("old", 10, 1, SIZE + 9, start_lsn=SIZE), Backup("new", 20, 2, 7 * SIZE + 9, start_lsn=7 * SIZE)
     abandoned = Backup("abandoned", 15, 1, 7 * SIZE)
     names = [name(1, 1), f"{name(1, 2)}-{'a' * 40}.zst", "00000002.history", name(2, 6), name(2, 7)]
-    before = continuity.check([old, abandoned], line, names, SIZE)
+    before = continuity.check([old, abandoned], line, WalFiles.of(names), SIZE)
     assert before.holes == (Hole(name(1, 3), name(1, 5), 3),)
     assert [(each.backups, each.last) for each in before.ranges] == [((old,), name(1, 2))]
     assert before.current is None
-    assert continuity.check([old, new], line, names, SIZE).current.backups == (new,)
+    assert continuity.check([old, new], line, WalFiles.of(names), SIZE).current.backups == (new,)
     assert continuity.newest_line([line, TimelineHistory(3, (Switch(1, SIZE),))], names) == line

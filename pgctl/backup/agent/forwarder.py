@@ -4,9 +4,14 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 
+from pgctl.backup import contents
 from pgctl.backup.agent.repository_handle import RepositoryHandle
+from pgctl.backup.contents import Archive
+from pgctl.backup.inventory import Inventory
 from pgctl.backup.postgresql.forwarding import Forwarding
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import View, was_read
+from pgctl.model.backup import Ordinal
 from pgctl.model.server import Phase
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
 from pgctl.primitives.units import show_count, show_span
@@ -81,10 +86,15 @@ class Forwarder:
 
         if self._forwarding is None or now - self._compared_at > _COMPARE_EVERY:
             tool = handle.tool(replace(handle.instance(), cancelled=cancelled))
-            self._forwarding = Forwarding(tool, view.server.history, view.server.system_identifier or "")
+            self._forwarding = Forwarding(tool, view.server.history, view.server.system_identifier or "", self._read)
             self._compared_at = now
         for left in self._forwarding.forward():
             self._report_lag(f"it is catching up, with at least {show_count(left, 'file')} to go")
+
+    def _read(self, ordinal: Ordinal, tool: PgBackRest, archive: Archive) -> Inventory:
+        """Builds on what the checks have listed."""
+        known = RepositoryHandle(self._handle.runner, ordinal).survey.known(tool.repository.digest, archive)
+        return contents.read_inventory(tool.ask, archive, known)
 
     def _report_lag(self, why: str) -> None:
         now = self._clock.now()

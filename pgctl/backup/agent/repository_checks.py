@@ -50,7 +50,9 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         digest = tool.repository.digest
         tool.write_files()
         archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
-        contents_read = tool.read_contents(archive, line, archived)
+        contents_read = contents.judge(handle.survey.read(tool.ask, digest, archive), archive, line, archived)
+        if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
+            contents_read = contents_read._replace(restorable=contents_read.restorable.expecting_after(archived))
     except ServerError as failure:
         if runner.stopped() or not is_primary(handle.view()):
             return handle.state(view), None
@@ -103,6 +105,8 @@ class Checks:
         self._subject: object = None
         """What the last check was of. A change calls for the next one at once."""
         self._since = self._checked = self._asked = 0.0
+        self._has_news = False
+        """Whether the slow pass has found something since the last check."""
 
     def tick(self) -> None:
         handle = self._handle
@@ -120,6 +124,7 @@ class Checks:
         subject = (own, state.configuration, primary and (view.server.system_identifier, view.server.timeline))
         if subject != self._subject:
             self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
+            handle.survey.forget()
         if not own or state.configuration not in ("", own):
             if now - self._asked > min(CHECK_SOON, (now - self._since) / 10):
                 self._asked = now
@@ -127,12 +132,15 @@ class Checks:
             if now - self._since < CHECK_SOON:  # they are on their way
                 return
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else schedule.has_error(state, view.me)
-        if now - self._checked < CHECK_SOON:
-            return
-        if unsettled or now - self._checked >= _CHECK_EVERY or (primary and self._stalled()):
+        is_due = unsettled or self._has_news or now - self._checked >= _CHECK_EVERY
+        if now - self._checked >= CHECK_SOON and (is_due or (primary and self._stalled())):
+            self._has_news = False
             self._checked = now
             with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
                 check(handle, view) if primary else self._check_as_standby(view)
+            self._checked = handle.runner.clock.now()  # so that slow checks leave time for the pass
+        elif primary and not state.repository_error:
+            self._has_news |= handle.survey.step(now)
 
     def _stalled(self) -> bool:
         if self._forwarder is not None:

@@ -4,9 +4,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import TypeGuard
+from weakref import WeakKeyDictionary
 
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup import repository
+from pgctl.backup.agent.survey import Survey
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import ReadView, View
@@ -18,12 +20,15 @@ from pgctl.primitives.units import Seconds
 
 STORE_WITHIN = Seconds(5.0)
 _TRIES = 10
+_surveys: WeakKeyDictionary[LongCommands, dict[Ordinal, Survey]] = WeakKeyDictionary()
+"""All handles of an agent share them, also those that are made for one request."""
 
 
 class RepositoryHandle:
     def __init__(self, runner: LongCommands, ordinal: Ordinal) -> None:
         self.runner = runner
         self.ordinal = ordinal
+        self.survey = _surveys.setdefault(runner, {}).setdefault(ordinal, Survey())
         self._digest: tuple[View | None, str] = (None, "")
         """With the view at which it was read. Threads replace it as a whole."""
 

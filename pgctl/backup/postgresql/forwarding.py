@@ -7,15 +7,17 @@ while that is unreachable, its segments stay in pg_wal, and are copied from ther
 import logging
 import os
 import shutil
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.backup import contents, continuity
+from pgctl.backup import continuity
 from pgctl.backup.contents import Archive
 from pgctl.backup.continuity import Wal
+from pgctl.backup.inventory import Inventory
 from pgctl.backup.postgresql import archive_holes
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.backup.wal_files import WalFiles
 from pgctl.model import timeline as timelines
 from pgctl.model.backup import Ordinal
 from pgctl.model.timeline import TimelineHistory
@@ -25,6 +27,9 @@ from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import ServerError, explained
 
 log = logging.getLogger(__name__)
+
+Read = Callable[[Ordinal, PgBackRest, Archive], Inventory]
+"""Begins a reading of one of the repositories. Raises ServerError."""
 
 
 def _wal(instance: Instance, line: TimelineHistory) -> Wal:
@@ -41,24 +46,40 @@ def local_files(instance: Instance, line: TimelineHistory) -> set[str]:
     return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
 
 
-def lacking(offered: Iterable[str], stored: Collection[str], oldest: str) -> list[str]:
-    """The files to forward: history files first, then the segments from `oldest` on, in the order of the WAL. Pure."""
-    wanted = {name for name in offered if name not in stored and (_is_history(name) or name >= oldest)}
-    return sorted(wanted, key=lambda name: (not _is_history(name), name[8:], name))
+def in_order(wanted: WalFiles) -> list[str]:
+    """Returns the history files first, and then the segments in the order of the WAL. Pure."""
+    return [*sorted(wanted.histories), *sorted(wanted.segments(), key=lambda name: (name[8:], name))]
 
 
-def oldest_needed(archive: Archive, stored: Iterable[str], local: Iterable[str]) -> str:
+def oldest_needed(archive: Archive, stored: WalFiles, local: WalFiles) -> str:
     """The first segment that a repository needs. Pure.
 
     That is the one in which its oldest backup began. Before the first backup the WAL is continued from where it begins in
     the repository, or begun with the newest complete segment.
     """
     if archive.stored:
-        backup = archive.stored[0].backup
-        wal = Wal(TimelineHistory(backup.timeline), archive.segment_size)
-        return wal.name(wal.needed_by(backup)[0])
-    newest = max((name for name in local if not _is_history(name)), default="")
-    return min((name for name in stored if not _is_history(name)), default=newest)
+        return archive.first_segment(archive.stored[0].backup)
+    return next(stored.segments(), max(local.ends, default=""))
+
+
+def read_lacking(second: Inventory, first: Inventory | None, local: WalFiles, oldest: str) -> WalFiles:
+    """Returns what the second repository lacks from `oldest` on. Raises ServerError if that one cannot be read.
+
+    It lists only the directories in which the two seem to differ, and those of `local` that were never listed. A hole in
+    another directory is filled after a check or the slow pass has found it.
+    """
+    second.read(second.unread.intersection(local.directories))
+    while True:
+        offered = local if first is None else local | first.files
+        lacking = (offered - second.files).since(oldest)
+        try:
+            if first is not None and first.read(lacking.directories):
+                continue
+        except ServerError:  # its checks report that
+            first = None
+            continue
+        if not second.read(lacking.directories):
+            return lacking
 
 
 def _is_history(name: str) -> bool:
@@ -68,7 +89,7 @@ def _is_history(name: str) -> bool:
 class Forwarding:
     """Compares the repositories once, and then follows the server. After a failure a new one begins with the comparison."""
 
-    def __init__(self, second: PgBackRest, line: TimelineHistory, identifier: str) -> None:
+    def __init__(self, second: PgBackRest, line: TimelineHistory, identifier: str, read: Read) -> None:
         """Raises ServerError."""
         self._second = second
         self._instance = second.instance
@@ -78,28 +99,29 @@ class Forwarding:
         archive = second.read_current()
         if archive.identifier != identifier:
             raise ServerError("the repository is not yet prepared for these data")
-        stored = continuity.wal_files(contents.read_names(second.ask, archive))
+        stored = read(Ordinal.SECOND, second, archive)
         # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
-        offered = local_files(self._instance, line)
-        oldest = oldest_needed(archive, stored, offered)
+        local = WalFiles.of(local_files(self._instance, line))
+        oldest = oldest_needed(archive, stored.files, local)
         self._first: PgBackRest | None = None
-        in_first = self._read_first(identifier)
-        if oldest:  # else no segment is complete yet, and the WAL begins with the next one
-            offered |= in_first
-        self._queue = lacking(offered, stored, oldest)
-        self._newest = max(self._wal.numbers(offered), default=None)
+        in_first = self._read_first(identifier, read)
+        # Without an oldest one no segment is complete yet, and the WAL begins with the next one.
+        lacking = read_lacking(stored, in_first, local, oldest) if oldest else local - stored.files
+        self._queue = in_order(lacking)
+        offered = local | in_first.files if in_first and oldest else local
+        self._newest = max((run[-1] for run in self._wal.runs(offered)), default=None)
         """The number of the last segment that was queued, or found to be stored."""
 
-    def _read_first(self, identifier: str) -> set[str]:
-        """The files that the first repository has of these data. If it cannot be read, the checks report that."""
+    def _read_first(self, identifier: str, read: Read) -> Inventory | None:
+        """What the first repository has of these data. If it cannot be read, the checks report that."""
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)
             archive = first.read_current()
             if archive.identifier == identifier:
-                names = continuity.wal_files(contents.read_names(first.ask, archive))
+                inventory = read(Ordinal.FIRST, first, archive)
                 self._first = first
-                return names
-        return set()
+                return inventory
+        return None
 
     def forward(self) -> Iterator[int]:
         """Forwards all that is complete by now. Yields before each file how many are left. Raises ServerError."""

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from pgctl.backup import contents, kinds, repository
 from pgctl.backup.contents import Archive, Contents
+from pgctl.backup.inventory import Known
 from pgctl.backup.repository import Repository
 from pgctl.config import distribution
 from pgctl.model import backup as backups
@@ -53,6 +54,12 @@ def read_own(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository
     """The repository that this member was given. Raises ServerError."""
     found = repository.read(json_values.load(files.read_own(directory_of(instance, ordinal) / repository.OWN_FILE) or ""))
     return found if found.location else None
+
+
+def low_priority(instance: Instance) -> list[str]:
+    """Returns the words before a command that let the server go first, on the processors and on the disks."""
+    words = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
+    return [word for each in words if shutil.which(each[0], path=instance.environment.get("PATH")) for word in each]
 
 
 @dataclass(frozen=True)
@@ -108,7 +115,7 @@ class PgBackRest:
         self.repository.require_program(installed, major)
 
     def ask(self, words: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
-        """See `contents.Ask`."""
+        """See `inventory.Ask`."""
         return self._run([*repository.program(self.directory, stanza=False), *words], seconds)
 
     def read_current(self) -> Archive:
@@ -118,8 +125,8 @@ class PgBackRest:
             raise ServerError(f"{self.repository.location} is empty", hint=hint)
         return archives[-1]
 
-    def read_contents(self, archive: Archive, line: TimelineHistory, archived: str = "") -> Contents:
-        return contents.judge(self.ask, archive, contents.read_names(self.ask, archive), line, archived)
+    def read_contents(self, archive: Archive, line: TimelineHistory, known: Known | None = None) -> Contents:
+        return contents.judge(contents.read_inventory(self.ask, archive, known), archive, line)
 
     def change_stanza(self, verb: str) -> None:
         """Runs stanza-create or stanza-upgrade, on the primary."""
@@ -134,7 +141,7 @@ class PgBackRest:
             f"--repo1-retention-full={math.ceil(retention / 86400)}",
             *(f"--annotation={name}={value}" for name, value in notes.items() if value),
         ]
-        self._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch)
+        self._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance))
 
     def annotate(self, label: str, name: str, value: str) -> None:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
@@ -158,7 +165,7 @@ class PgBackRest:
         files.write(written, config_text.without_settings(files.read_text(written) or "", parameters.RECOVERY)[0])
         files.remove_if_there(place / "standby.signal")
 
-    def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None) -> None:
+    def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()) -> None:
         """Runs a command that logs in to the server, as the agent does."""
         instance, role = self.instance, self.instance.section.superuser
         host, port = connection.local_host(instance, socket=instance.options.use_unix_socket), listening.read(instance).port
@@ -167,7 +174,7 @@ class PgBackRest:
         more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir))
         server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
-            self._run([*repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)
+            self._run([*prefix, *repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)
 
     def _run(
         self, words: Sequence[str], seconds: float | None, cwd: Path | None = None, more: Mapping[str, str] | None = None

@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from pgctl.backup import repository
 from pgctl.backup.contents import Contents
+from pgctl.backup.inventory import Known
 from pgctl.backup.postgresql import pgbackrest
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.sources import OwnRepository
@@ -159,7 +160,7 @@ def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
             raise Declined("the disk was about to fill")
         return instance.cancelled()
 
-    tool, low = replace(tool, instance=replace(instance, cancelled=cancelled)), _low_priority(instance)
+    tool, low = replace(tool, instance=replace(instance, cancelled=cancelled)), pgbackrest.low_priority(instance)
     tool.restore(backup.label, data, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low)
     if tablespaces - set(os.listdir(data / "pg_tblspc")):
         raise NewTablespace("a tablespace is newer than the last backup")
@@ -175,22 +176,22 @@ def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
 def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
     """Reads the repository, and gives a hole after the last backup some time to close. Raises ServerError.
 
-    Segments do not always arrive in order. A new primary archives its own before those that its predecessor has left.
+    Segments do not always arrive in order. A new primary archives its own before those that its predecessor has left, and
+    a busy one uploads several at once. So only the holes of the first reading are awaited.
     """
     instance = tool.instance
+    known: Known = {}
+    contents = tool.read_contents(tool.read_current(), line, known)
+    awaited = max((hole.last for hole in contents.restorable.holes), default="")
     until = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
-        contents = tool.read_contents(tool.read_current(), line)
         ends_in_hole = contents.restorable.current is None and bool(contents.restorable.holes)
         if not ends_in_hole or instance.cancelled() or instance.clock.now() >= until:
             return contents
         instance.progress("waiting for WAL to reach the archive")
         instance.clock.sleep(_LIST_AGAIN)
-
-
-def _low_priority(instance: Instance) -> list[str]:
-    words = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
-    return [word for each in words if shutil.which(each[0], path=instance.environment.get("PATH")) for word in each]
+        contents = tool.read_contents(tool.read_current(), line, known)
+        contents = contents._replace(restorable=contents.restorable.expecting_after(awaited))
 
 
 def _await_position(instance: Instance, lsn: int) -> None:
@@ -254,7 +255,7 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
     line = timeline_history.remote(instance, source, archive.identifier, instance.after(_WITHIN))
-    backup, _ = _newest(tool.read_contents(archive, line))
+    backup, _ = _newest(read_once_holes_close(tool, line))
     if source.slot:
         physical_slots.create_on_upstream(instance, source, instance.after(_WITHIN))
     tool.make_scratch()
@@ -265,7 +266,7 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
         place = instance.at(staged)
         try:
             tool.restore(backup.label, staged)
-            found = tool.read_contents(archive, line)  # hours may have passed
+            found = read_once_holes_close(tool, line)  # hours may have passed
             _require_recent(instance, source, found)
             _replay(tool, place, found, {"recovery_target_action": "shutdown"})
             if (control := controldata.read(place)) is None or control.state != "shut down in recovery":

@@ -12,6 +12,7 @@ from pgctl.backup.cli import bootstrap
 from pgctl.backup.repository import Repository
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import PgctlError, UsageError
+from tests.unit.backup.fake_archive import FakeArchive
 
 BUCKET = Repository("s3://b/p", "open sesame", {"repo1-s3-key-secret": "hush", "process-max": "7"}, "PEM", "salt")
 
@@ -119,17 +120,14 @@ def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None)
         for number, timeline in backups
     ]
     info = {"name": name, "db": [{"id": 1, "system-id": 7, "version": "15"}], "backup": rows, "repo": [{"status": status}]}
-    wal = {f"x/{line:08X}{number:016X}-{'0' * 40}.zst": {"time": number * 100 + 50} for line, number in segments}
-    wal |= {f"{line:08X}.history": {"time": at} for line, at, _ in histories}
+    wal = {f"{line:08X}{number:016X}": number * 100 + 50 for line, number in segments}
+    wal |= {f"{line:08X}.history": at for line, at, _ in histories}
     texts = {f"{line:08X}.history": text for line, _, text in histories}
 
     def ask(words, _seconds):
         if "repo-get" in words:
             return texts[words[-1].rpartition("/")[2]].splitlines()
-        if "--recurse" in words:
-            return list(wal)
-        wanted = words[-3].removeprefix("--filter=^")
-        return [json.dumps([info] if "info" in words else {name: about for name, about in wal.items() if wanted in name})]
+        return [json.dumps([info])] if "info" in words else FakeArchive(wal)(words, _seconds)
 
     return ask
 

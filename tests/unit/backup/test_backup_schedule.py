@@ -1,6 +1,5 @@
 """When backups and restore tests are due, and who runs them."""
 
-import json
 from datetime import UTC, datetime
 
 import pytest
@@ -14,6 +13,7 @@ from pgctl.model.member import Member
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.upgrade import UpgradePlan
+from tests.unit.backup.fake_archive import FakeArchive
 
 HOUR, DAY = 3600, 86400
 SUNDAY = datetime(2030, 1, 6, 1, tzinfo=UTC).timestamp()
@@ -137,12 +137,9 @@ def test_a_test_for_which_no_standby_has_disk_space_has_failed():
 def found(ends, segments):
     size = 1 << 24
     stored = [Stored(Backup(f"{n}", n * 100, 1, n * size + 9), Run(FULL, started=n, label=f"{n}"), {}) for n in ends]
-    wal = {f"{1:08X}{n:016X}-{'0' * 40}.zst" for n in segments}
-
-    def ask(words, _seconds):
-        return [json.dumps({"the segment": {"time": int(words[-3][-8:], 16) * 100 + 5}})]
-
-    return contents.judge(ask, Archive("15-1", "1", tuple(stored)), wal, TimelineHistory(1))
+    ask = FakeArchive({f"{1:08X}{n:016X}": n * 100 + 5 for n in segments})
+    archive = Archive("15-1", "1", tuple(stored))
+    return contents.judge(contents.read_inventory(ask, archive), archive, TimelineHistory(1))
 
 
 def test_restorable_ends_at_a_hole_until_a_backup_has_passed_it():

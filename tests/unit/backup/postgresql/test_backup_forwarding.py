@@ -6,11 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.backup import continuity, repository
+from pgctl.backup import repository
 from pgctl.backup.contents import Archive, Stored
 from pgctl.backup.postgresql import forwarding
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.wal_files import WalFiles
 from pgctl.model.backup import Run
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.primitives.errors import NotBegun, ServerError
@@ -36,18 +37,25 @@ def test_only_complete_segments_of_the_servers_own_history_are_taken_from_pg_wal
 
 
 def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behind():
-    stored = continuity.wal_files([f"{name(4)}-{'0' * 40}.zst", f"{name(5)}.partial-{'0' * 40}.zst"])
+    stored = WalFiles.of([f"{name(4)}-{'0' * 40}.zst", f"{name(5)}.partial-{'0' * 40}.zst"])
     offered = [name(6, 2), name(2), name(5), "00000002.history", name(4), name(3)]
-    assert forwarding.lacking(offered, stored, name(3)) == ["00000002.history", name(3), name(5), name(6, 2)]
+    assert forwarding.in_order((WalFiles.of(offered) - stored).since(name(3))) == [
+        "00000002.history",
+        name(3),
+        name(5),
+        name(6, 2),
+    ]
 
 
 def test_where_the_wal_of_a_repository_begins():
     empty = Archive("15-1", "1", (), SIZE)
     backup = Stored(Backup("F", 0, 1, 4 * SIZE + 9, start_lsn=3 * SIZE + 9), Run("full"), {})
-    local = [name(8), name(9), "00000002.history"]
-    assert forwarding.oldest_needed(empty._replace(stored=(backup,)), [name(1)], local) == name(3)
-    assert forwarding.oldest_needed(empty, [name(6), name(7)], local) == name(6), "its first backup may be running"
-    assert forwarding.oldest_needed(empty, [], local) == name(9)
+    local = WalFiles.of([name(8), name(9), "00000002.history"])
+    assert forwarding.oldest_needed(empty._replace(stored=(backup,)), WalFiles.of([name(1)]), local) == name(3)
+    assert forwarding.oldest_needed(empty, WalFiles.of([name(6), name(7)]), local) == name(6), (
+        "its first backup may be running"
+    )
+    assert forwarding.oldest_needed(empty, WalFiles(), local) == name(9)
 
 
 @pytest.mark.parametrize(("first", "second", "status"), [(0, 103, 0), (1, 0, 1), (103, 0, 0), (103, 1, 1), (103, 103, 255)])

@@ -11,6 +11,7 @@ from pgctl.config.sections import PostgresSection
 from pgctl.model.backup import FULL, Run
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.postgresql.instance import Instance
+from tests.unit.backup.fake_archive import FakeArchive
 
 LINE = TimelineHistory(2, (Switch(1, 5 * SEGMENT_SIZE + 500),))
 BACKUP = Backup("monday", 0, 1, 3 * SEGMENT_SIZE + 200, start_lsn=3 * SEGMENT_SIZE)
@@ -33,9 +34,12 @@ class AfterSwitchover:
     def read_current(self):
         return Archive("15-1", "77", (Stored(BACKUP, Run(FULL), {}),))
 
-    def read_contents(self, archive, line):
-        numbers = (3, 4, 5) if self.seconds >= self.arrives_after else (3, 5)
-        return contents.judge(lambda *_: (), archive, {"00000002.history", *map(Wal(line).name, numbers)}, line)
+    def numbers(self):
+        return (3, 4, 5) if self.seconds >= self.arrives_after else (3, 5)
+
+    def read_contents(self, archive, line, known):
+        ask = FakeArchive(dict.fromkeys(["00000002.history", *map(Wal(line).name, self.numbers())], 0))
+        return contents.judge(contents.read_inventory(ask, archive, known), archive, line)
 
 
 def test_a_whole_archive_is_tested_at_once():
@@ -52,3 +56,9 @@ def test_a_hole_that_stays_is_reported():
     repository = AfterSwitchover(arrives_after=math.inf)
     assert [hole.first for hole in replay.read_once_holes_close(repository, LINE).restorable.holes] == [Wal(LINE).name(4)]
     assert repository.seconds == 30
+
+
+def test_an_archive_whose_newest_segments_always_arrive_out_of_order_is_tested():
+    repository = AfterSwitchover(arrives_after=0)
+    repository.numbers = lambda: (*range(3, 6 + int(repository.seconds)), 7 + int(repository.seconds))
+    assert replay.read_once_holes_close(repository, LINE).restorable.current.last == Wal(LINE).name(8)
