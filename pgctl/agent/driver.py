@@ -289,9 +289,9 @@ class Driver:
                 for note in slots.notes:
                     self._warn_once(note, note)
                 services.server.change_slots(slots)
-            case RemoveReplacedData():
+            case RemoveReplacedData(permission):
                 with suppress(StillRunning):  # no cycle waits for it
-                    self._calls.call(_REMOVAL, services.server.remove_replaced_data, Seconds(0))
+                    self._calls.call(_REMOVAL, partial(services.server.remove_replaced_data, permission), Seconds(0))
             case RunCallback(action, role):
                 services.server.run_callback(action, role)
                 services.poolers.tell(action, role)

@@ -28,7 +28,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import analyzer, prewarm, removed_members, stop_server
+from pgctl.agent.workers import analyzer, prewarm, reinit_check, removed_members, stop_server
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -108,7 +108,7 @@ class Agent:
                 schema.NOTIFY: self._notifier.test,
                 schema.STOP: stop_server.stop,
                 schema.PREWARM: prewarm.read_pages,
-                schema.REINITIALIZE_CHECK: lambda runner, _: {"data_go_first": runner.server.why_data_go_first()},
+                schema.REINITIALIZE_CHECK: reinit_check.check,
                 **extensions.long_commands,
             },
             OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),

@@ -1,7 +1,8 @@
 """This is the gate for every effect that cannot be undone: replacing, rewinding or removing data, and dropping a slot.
 
 `decide` passes every effect of every rule through `objection`, so no rule can bypass the gate. A decision that the gate
-holds back is reported as rule job.45.
+holds back is reported as rule job.45. The functions that remove data take a `Permission`, which only `permit` issues, so no
+job can bypass the gate either.
 
 The gate opens only on evidence that nothing is lost. As long as something is unknown it stays closed, and no timeout opens
 it. An operator can override it for a reinitialization, by accepting the loss.
@@ -21,7 +22,7 @@ instead. These conditions ensure that:
 """
 
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from pgctl.ha.replication import divergence, own_data
@@ -29,10 +30,11 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import droppable
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import Answer, RemoveReplacedData, Request, SetSlots, StartJob
-from pgctl.ha.types.jobs import Rebuild, Rewind
+from pgctl.ha.types.jobs import Owns, Rebuild, Rewind
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.model import timeline as timelines
-from pgctl.model.server import ReplacedData, WalEnd
+from pgctl.model.permission import Permission, Removal
+from pgctl.model.server import KeptData, ReplacedData, WalEnd
 from pgctl.model.server_config import SlotPlan
 from pgctl.model.sync import cut, parse_sync_names
 from pgctl.primitives.units import Instant
@@ -61,6 +63,24 @@ def objection(view: View, effect: Request[Answer]) -> str | None:
         case SetSlots(SlotPlan(drop=names)) if names:
             return _why_keep_slots(view, names) if was_read(view) else "the DCS cannot be read"
     return None
+
+
+@dataclass(frozen=True)
+class _Granted(Permission):
+    removal: Removal
+
+    def covers(self, removal: Removal) -> bool:
+        return removal is self.removal
+
+
+def permit(view: View, effect: Request[Answer]) -> Request[Answer]:
+    """Returns the effect with the permission to remove data, if it needs one and the gate has no objection."""
+    match effect:
+        case StartJob(job) if job.may_delete_first and objection(view, effect) is None:
+            return StartJob(replace(job, permission=_Granted(Removal.PRESENT_DATA)))
+        case RemoveReplacedData() if objection(view, effect) is None:
+            return RemoveReplacedData(_Granted(Removal.REPLACED_DATA))
+    return effect
 
 
 def _why_keep_slots(view: ReadView, names: Collection[str]) -> str | None:
@@ -179,3 +199,13 @@ def abandoned_data(view: View) -> ReplacedData | None:
     fork_lsn = timelines.fork_point(view.server.history, replaced.wal_end.timeline)
     has_wal_past_fork = fork_lsn is not None and fork_lsn < replaced.wal_end.lsn
     return replaced if has_wal_past_fork else None
+
+
+def left_to_operator(view: View) -> list[KeptData]:
+    """Returns the kept copies that the agent will never remove. A copy that a clone may still catch up with is not one."""
+    replaced = view.server.replaced_data
+    if view.running is not None and view.running.owns is Owns.DATA:  # the job may yet put a copy back
+        return []
+    if replaced is None or abandoned_data(view) is not None:
+        return list(view.server.kept_data)
+    return [kept for kept in view.server.kept_data if not replaced.matches(kept)]

@@ -72,6 +72,8 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
         return found._replace(last_failure=ended.message)
     if ended.not_begun and (job.request_id or isinstance(job, Stop)) and not isinstance(job, Clone | Rebuild | Rewind):
         return found  # the request was refused with the reason, and nothing has changed here
+    if ended.not_begun and job.request_id and view.follows:  # the standby is sound, and nothing is tried again
+        return found._replace(last_failure=ended.message)
     if ended.not_begun:  # it says nothing of this member's data
         again = Instant(view.now + min(LONGEST_WAIT, NOT_BEGUN_WAIT * 2 ** min(found.not_begun, 8)))
         return found._replace(not_begun=found.not_begun + 1, last_failure=ended.message, retry_at=again)

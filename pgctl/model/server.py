@@ -97,12 +97,28 @@ UNKNOWN_END = WalEnd(0, Lsn(0))
 """Stands for the end of a server's WAL until that has been read."""
 
 
+REPLACED_FILES = "files"
+"""The subdirectory of `ReplacedData.path` that holds the former data directory."""
+
+
+class KeptData(NamedTuple):
+    """A former copy of the data on this host. Deleting `paths` removes all of it; the first is its data directory."""
+
+    paths: tuple[str, ...]
+    size: int | None = None
+    """In bytes; None as long as it has not been measured."""
+
+
 class ReplacedData(NamedTuple):
     """The data that a clone has replaced. They are kept in `path` until the clone has caught up with them."""
 
     path: str
     wal_end: WalEnd | None = None
     """The end of their WAL; None if they have none that the clone should get."""
+
+    def matches(self, kept: KeptData) -> bool:
+        """Returns whether that copy is this one, and not an earlier one in the same directory."""
+        return kept.paths[0] == f"{self.path}/{REPLACED_FILES}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,6 +303,7 @@ class ServerState:
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
     replaced_data: ReplacedData | None = None
+    kept_data: tuple[KeptData, ...] = ()
     restorable: bool = False
     """There is no data, and a method in create_replica_methods can restore it without a leader."""
     problem: str = ""

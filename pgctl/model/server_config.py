@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import nothing
+from pgctl.model.permission import Permission
 from pgctl.model.server import KeptNames, WalEnd
 from pgctl.model.timeline import TimelineHistory
 
@@ -42,6 +43,8 @@ class Replacement(NamedTuple):
     """The data are kept until the clone has WAL up to here."""
     loss_accepted: bool = False
     """An operator allows them to be removed even if the source cannot be read to its end."""
+    permission: Permission | None = None
+    """With it they are deleted before the clone if they cannot be kept. Without it they never are."""
 
 
 class KnownTimelines(NamedTuple):

@@ -150,7 +150,6 @@ RESTRICTED = (
             "postgresql/operations/reclone.py",
             "postgresql/server/local.py",
             "backup/postgresql/recover.py",
-            "backup/postgresql/recover_beside.py",
         ),
         "data are removed only by what has passed the gate `ha.irreversible`, or by a recovery that an operator confirmed",
     ),

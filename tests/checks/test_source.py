@@ -32,6 +32,9 @@ def test_every_file_with_a_permission_needs_it():
 GATED_CALLS = {
     r"\b(server|rewind)\.rewind\(": {"agent/workers/job_kinds/data.py", "postgresql/server/local.py"},
     r"\bReplacement\(": {"agent/workers/job_kinds/data.py", "model/server_config.py"},
+    r"\b_Granted\b": {"ha/irreversible.py"},
+    r"\birreversible\.permit\b": {"ha/decide.py"},
+    r"\.remove_remains\b": {"backup/postgresql/recover.py", "backup/postgresql/recover_beside.py"},
     r"\.remove_replaced_data\b": {"agent/driver.py"},
     r'"SELECT pg_drop_replication_slot\((%s|slot_name)': {
         "postgresql/slots/physical.py",  # the effect SetSlots

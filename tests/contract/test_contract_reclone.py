@@ -13,10 +13,12 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import member, soon, stop_fast
 from tests.contract.services import PATIENCE
+from tests.permissions import FOR_PRESENT_DATA, FOR_REPLACED_DATA
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
 REQUESTED = Replacement("requested by an operator")
+MAY_DELETE_FIRST = REQUESTED._replace(permission=FOR_PRESENT_DATA)
 
 
 @pytest.fixture
@@ -27,6 +29,10 @@ def pair(tmp_path, pg_bindir):
 
 def with_settings(conf, **settings):
     return replace(conf, postgresql={**conf.postgresql, **settings})
+
+
+def plan(standby, source):
+    return standby.server.plan_clone(source.upstream(), None, loss_accepted=False)
 
 
 def damage_a_page(primary):
@@ -50,7 +56,7 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
     beta.server.clone(alpha.upstream(), conf)
     damage_a_page(alpha)
 
-    assert beta.server.why_data_go_first() is None
+    assert plan(beta, alpha) == (None, None, None)
     with pytest.raises(ServerError, match="checksum"):
         beta.server.clone(alpha.upstream(), conf, replacing=REQUESTED)
 
@@ -58,8 +64,8 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
     in_place = {"command": f"touch {overwritten}", "keep_data": True, "no_params": True}
     delta = with_settings(conf, create_replica_methods=["delta"], delta=in_place)
     with pytest.raises(ServerError, match="cannot be read to its end"):
-        beta.server.clone(alpha.upstream(), delta, replacing=REQUESTED)
-    assert not overwritten.exists() and "overwrites them in place" in beta.server.why_data_go_first()
+        beta.server.clone(alpha.upstream(), delta, replacing=MAY_DELETE_FIRST)
+    assert not overwritten.exists() and "overwrites them in place" in plan(beta, alpha).data_go_first
 
     beta.server.start(conf, deadline=soon())
     assert beta.sql("SELECT count(*) FROM public.t") == [(1000,)]
@@ -73,7 +79,7 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
     beta.server.start(conf, deadline=soon())
     assert beta.sql("SELECT count(*) FROM public.t") == [(0,)]
     assert Path(beta.look().replaced_data.path).is_dir() and Path(beta.section.data_dir, "pg_wal").resolve() == wal
-    beta.server.remove_replaced_data()
+    beta.server.remove_replaced_data(FOR_REPLACED_DATA)
     assert beta.look().replaced_data is None and not list(tmp_path.rglob("*replaced*"))
 
 

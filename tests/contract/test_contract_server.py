@@ -31,6 +31,7 @@ from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, archiving_to, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
+from tests.permissions import FOR_PRESENT_DATA
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -842,7 +843,7 @@ def test_removal_follows_symlinks_of_its_own(alpha: Member, tmp_path: Path) -> N
     (space / f"PG_{(data / 'PG_VERSION').read_text().strip()}_1").mkdir(parents=True)
     (space / "not ours").touch()
     (data / "pg_tblspc" / "16384").symlink_to(space)
-    remove_data.remove(data, "a test")
+    remove_data.remove(data, "a test", FOR_PRESENT_DATA)
     assert (os.listdir(data), os.listdir(wal), os.listdir(space)) == ([".pg_wal"], [], ["not ours"])
     assert alpha.look().phase is Phase.EMPTY
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.rulebook import RULES
-from pgctl.ha import decide, readings
+from pgctl.ha import decide, irreversible, readings
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs
-from pgctl.ha.types.view import Decision, JobState
+from pgctl.ha.types.view import Decision, JobState, ReinitRequest
 from pgctl.model import event_text, leader_change
 from pgctl.model import lsn as lsns
 from pgctl.model.events import STOPS, Journal
@@ -165,6 +165,24 @@ def test_a_job_carries_the_number_of_the_request_that_it_fulfils() -> None:
     restarts = {("RestartRequest", "Restart"), ("RestartRequest", "Rewind")}
     assert fulfilled >= {*restarts, ("ReinitRequest", "Rebuild"), ("RecoverRequest", "Recover")}
     assert {pair for pair in fulfilled if pair[0] == "RestartRequest"} == restarts
+
+
+def test_the_gate_permits_only_the_removals_that_were_asked_for_and_are_safe() -> None:
+    def permitted(decision: Decision) -> list[object]:
+        work = (effect.job if isinstance(effect, e.StartJob) else effect for effect in decision.effects)
+        return [each for each in work if getattr(each, "permission", None)]
+
+    kinds = set()
+    for view, decision in play.every():
+        for each in permitted(decision):
+            kinds.add(type(each).__name__)
+            assert not (isinstance(each, jobs.Rebuild) and each.own_wal and not each.requested)
+        if isinstance(view.member_request, ReinitRequest):
+            promised = replace(view, member_request=replace(view.member_request, keep_data=True))
+            assert not permitted(decide.decide(promised, RULES))
+        if decision.rule == "job.45":
+            assert irreversible.permit(view, e.StartJob(jobs.Rebuild())).job.permission is None
+    assert kinds == {"Rebuild", "Recover", "RemoveReplacedData"}
 
 
 def test_no_event_is_shown_with_the_sentence_of_its_rule() -> None:

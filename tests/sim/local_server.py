@@ -10,6 +10,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Self
 
+from pgctl.model import permission as permissions
+from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.permission import Permission, Removal
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.serving import Cause
@@ -363,6 +366,9 @@ class LocalServer:
         if (identifier or self.node.server.identifier) not in (None, origin.identifier):
             raise NotBegun("the source has the data of another cluster")
 
+    def plan_clone(self, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
+        return ClonePlan()
+
     def check_set_aside(self, *, required: bool) -> bool:
         return True
 
@@ -376,9 +382,11 @@ class LocalServer:
         server = self.model
         incomplete = server.incomplete
         if replacing is not None:
-            if incomplete:
+            if incomplete and server.replaced is not None:
+                replacing = replacing._replace(wal_end=server.replaced_end)
                 server.put_back_replaced()
-            self.remove_replaced_data()
+            if server.replaced is not None:
+                server.set_aside.append(server.replaced.wal)
             server.replaced, server.replaced_end, server.cloning = server.snapshot(), replacing.wal_end, True
             server.replaced.incomplete = server.incomplete
         elif not self.node.mutation.sets_nothing_aside:
@@ -409,7 +417,8 @@ class LocalServer:
         self.require(Operation.REMOVE)
         self.model.put_back_replaced()
 
-    def remove_replaced_data(self) -> None:
+    def remove_replaced_data(self, permission: Permission | None) -> None:
+        permissions.require(permission, Removal.REPLACED_DATA)
         server = self.model
         replaced, server.replaced = server.replaced, None
         if replaced is not None:

@@ -6,6 +6,7 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha import irreversible
 from pgctl.ha.failover import awaited, candidates, failsafe, serving
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import own_data
@@ -178,6 +179,8 @@ def _for_doctor(view: View) -> dict[str, object]:
             if (left := exhaustion.full_in(view, wal=sizes is wal)) is not None:
                 sizes["full_in_s"] = round(left)
         found["disk"] = {"data": data} if data["total"] == wal["total"] else {"data": data, "pg_wal": wal}
+    if copies := irreversible.left_to_operator(view):
+        found["kept_data"] = [{"paths": list(kept.paths), "size": kept.size} for kept in copies]
     if server.wraparound is not None:
         found["wraparound"] = {name: value for name, value in server.wraparound._asdict().items() if value != ""}
     if failure := serving.reported(view):

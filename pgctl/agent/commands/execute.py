@@ -264,7 +264,8 @@ class CommandExecutor:
         if (conflict := self._needed_as_candidate(view)) is not None:
             return Reply(409, conflict)
         loss_accepted = bool(command.body.get("accept_data_loss"))
-        request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, by=command.requested_by)
+        keep_data = bool(command.body.get("keep_data"))
+        request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, keep_data, by=command.requested_by)
         return self.await_job(command, request, results.rebuilding)
 
     def _defer(self, view: View, number: int) -> Reply | None:

@@ -99,7 +99,8 @@ def _restore(steps: Steps, job: Recover, wanted: Restore) -> None:
     server.require(Operation.REMOVE)
     server.end_orphans()
     host_files.save(server.configured())
-    recover.restore(server.configured(), wanted, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
+    reason = f"{job.rule}: point-in-time recovery to {job.to.isoformat()}"
+    recover.restore(server.configured(), wanted, reason, job.permission)
     server.forget_problem()
 
 

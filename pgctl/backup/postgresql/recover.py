@@ -22,6 +22,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
 from pgctl.model import outside_links
 from pgctl.model import timeline as timelines
+from pgctl.model.permission import Permission
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
@@ -42,11 +43,11 @@ _COMMANDS = ("restore_command", "recovery_end_command")
 """Settings that a restore may leave in postgresql.auto.conf for its own use."""
 
 
-def restore(instance: Instance, wanted: Restore, reason: str) -> None:
+def restore(instance: Instance, wanted: Restore, reason: str, permission: Permission | None) -> None:
     """Replaces the data with the backup. Raises ServerError; the data are then unchanged, or gone and can be cloned again.
 
     The old data are removed when the backup is complete. If both do not fit on the disk, they are removed as soon as its
-    first files arrive.
+    first files arrive. Only a restore into an empty directory needs no `permission`.
     """
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as at_the_end:
@@ -59,14 +60,14 @@ def restore(instance: Instance, wanted: Restore, reason: str) -> None:
 
         def look() -> bool:
             if not both_fit and any(staged.iterdir()):
-                _remove_former(staged, reason)
+                _remove_former(staged, reason, permission)
             return measured()
 
         what = f"the restore of the backup {wanted.backup.label}"
         for command in wanted.source.restore(wanted.backup, staged):
             script.run_command(replace(instance, cancelled=look), what, command, {}, wanted.explain)
         _make_ready(instance, wanted, staged)
-        _remove_former(staged, reason)
+        _remove_former(staged, reason, permission)
         staging.finish(staged)
         files.remove_if_there(data_dir / "standby.signal")
 
@@ -78,7 +79,7 @@ def settle_staged(data_dir: Path) -> None:
     """
     staging.discard(data_dir, [])
     if not tablespaces.take_back(data_dir):
-        data_removal.remove(data_dir, "a restore that failed has replaced its tablespaces")
+        data_removal.remove_remains(data_dir, "a restore that failed has replaced its tablespaces")
 
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
@@ -86,11 +87,11 @@ def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
     return room is not None and backup.size > 0 and room.free > 1.1 * backup.size
 
 
-def _remove_former(staged: Path, reason: str) -> None:
+def _remove_former(staged: Path, reason: str, permission: Permission | None) -> None:
     """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
     if {path.name for path in staged.parent.iterdir()} - {staged.name, data_removal.WAL_LINK, *data_removal.KEPT}:
-        tablespaces.remove(staged.parent)
-        data_removal.remove(staged.parent, reason, keep=staged.name)
+        tablespaces.remove(staged.parent, permission)
+        data_removal.remove(staged.parent, reason, permission, keep=staged.name)
 
 
 def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:

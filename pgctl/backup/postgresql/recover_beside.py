@@ -44,7 +44,7 @@ def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: i
     apart = (f"--data_directory={other.data_dir}", "--shared_buffers=32MB")
     _clear(instance)
     try:
-        recover.restore(other, wanted, "it is made again")
+        recover.restore(other, wanted, "it is made again", permission=None)
         invalid = recover.replay(other, conf, timeline, apart)
         recover.require_valid(invalid and invalid - recover.invalid_databases(instance), wanted.to)
     except ServerError:
@@ -79,7 +79,8 @@ def _clear(instance: Instance) -> None:
     """Removes what an interrupted attempt left. Raises ServerError."""
     _end(instance)
     if (place := _beside(instance).data_dir).is_dir():
-        data_removal.remove(place, "the restore beside the data was cut short")
+        files.remove_if_there(place / files.PG_CONTROL)
+        data_removal.remove_remains(place, "the restore beside the data was cut short")
 
 
 def mark_replaced(data_dir: Path) -> None:

@@ -26,6 +26,10 @@ class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
     conf: ServerConfig = ServerConfig()
 
     @property
+    def may_delete_first(self) -> bool:
+        return self.line is not None and self.owns is Owns.DATA
+
+    @property
     def recovery_target(self) -> str:
         return self.to.isoformat()
 

@@ -40,6 +40,12 @@ def rewind(view: ReadView) -> Plan:
 
 def rebuild(view: ReadView) -> Plan:
     """Replaces the data by a new clone, and says why."""
+    job = rebuild_job(view)
+    return lead_actions.start(view, job, f"{job.why}; from {job.source.name}" if job.source else job.why)
+
+
+def rebuild_job(view: ReadView) -> Rebuild:
+    """Returns the job that would replace the data now."""
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.standby_conf(view)
@@ -50,12 +56,17 @@ def rebuild(view: ReadView) -> Plan:
         conf=conf,
         why=why,
         own_wal=divergence.holds_own_wal(view),
-        requested=request is not None,
-        loss_accepted=request is not None and request.loss_accepted,
         wal_end=irreversible.wal_to_replace(view),
     )
-    job = irreversible.with_safe_source(view, job)
-    return lead_actions.start(view, job, f"{why}; from {job.source.name}" if job.source else why)
+    return irreversible.with_safe_source(view, as_requested(view, job))
+
+
+def as_requested(view: View, job: Rebuild) -> Rebuild:
+    """Returns the job on the terms of the operator's request that it fulfils, if there is one."""
+    request = view.member_request
+    if not isinstance(request, ReinitRequest):
+        return job
+    return replace(job, requested=True, keep_data=request.keep_data, loss_accepted=request.loss_accepted)
 
 
 def withhold(view: View, objection: str) -> Plan:

@@ -19,6 +19,7 @@ from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.permission import Permission
 from pgctl.model.server import Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
 from pgctl.model.sync import SyncState
@@ -299,7 +300,9 @@ class KeepLogicalSlots(Request[Answer]):
 
 
 class RemoveReplacedData(Request[Answer]):
-    """Removes the data that a clone has replaced, beside the cycle."""
+    """Removes the data that a clone has replaced, beside the cycle. The gate `irreversible` adds the permission."""
+
+    permission: Permission | None = None
 
 
 class RunCallback(Request[Answer]):

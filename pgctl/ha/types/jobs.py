@@ -10,6 +10,7 @@ from typing import ClassVar, dataclass_transform
 from pgctl.model.holdups import CHECKPOINT_WITHIN
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import State
+from pgctl.model.permission import Permission
 from pgctl.model.server import WalEnd
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 
@@ -36,6 +37,8 @@ class Job:
     """The number of the operator's request that it fulfils, if any."""
     by: str = ""
     """Who asked for it, if not by a request to this member."""
+    permission: Permission | None = None
+    """The gate `irreversible` gives it to a job that `may_delete_first`."""
     name: ClassVar[str]
     owns: ClassVar[Owns]
     event: ClassVar[str]
@@ -53,6 +56,11 @@ class Job:
     def makes_writable(self) -> bool:
         """Whether the server may accept writes after it."""
         return isinstance(self, StartPrimary | Promote | RecoverBackup) or (isinstance(self, Restart) and self.primary)
+
+    @property
+    def may_delete_first(self) -> bool:
+        """Whether it asks for the permission to delete the member's data before a server runs on their replacement."""
+        return False
 
     @property
     def serves_at_first(self) -> bool:
@@ -93,6 +101,8 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     """The data may hold what no other member has: it is renamed, not removed."""
     requested: bool = False
     """An operator requested it: data that cannot be renamed is removed."""
+    keep_data: bool = False
+    """The operator was told that the data are kept until the clone works."""
     loss_accepted: bool = False
     """The operator has overridden the gate `irreversible`."""
     wal_end: WalEnd | None = None
@@ -101,6 +111,10 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     """The system identifier of the source, if its data is another version's."""
     former: bool = False
     """The data is the former version's, and all of it was carried over: it is kept until the upgrade is finished."""
+
+    @property
+    def may_delete_first(self) -> bool:
+        return not self.keep_data if self.requested else not self.own_wal
 
 
 class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STOPPED):

@@ -104,6 +104,7 @@ class ReinitRequest(MemberRequest):
     force: bool = False
     from_leader: bool = False
     loss_accepted: bool = False
+    keep_data: bool = False
     fulfilled_by = (Rebuild, Clone)
 
 

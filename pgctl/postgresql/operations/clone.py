@@ -14,14 +14,17 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config.sections import Credentials
+from pgctl.model import clone_plan
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo, files, programs, run, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import login, outside, script, staging
+from pgctl.postgresql.operations import disk_space, login, outside, script, source_size, staging
 from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.postgresql.operations.disk_space import Need
+from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import timeline_history
@@ -34,6 +37,8 @@ _OURS = frozenset({
     "no-password", "write-recovery-conf",
 })  # fmt: skip
 _SLOT_LIMIT = 5.0
+_WAL_SEGMENTS = 2
+"""A clone of an idle server has this many."""
 _BACKUP_TARGET = 15
 """The first major version whose pg_basebackup has --target."""
 _NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
@@ -74,14 +79,11 @@ def clone(
     instance = _with_programs_of(instance, source)
     if make_way is None:
         outside.clear(instance.data_dir, instance.clock.wall())
-    for method in instance.options.create_replica_methods if methods is None else methods:
-        section = instance.options.section.get(method)
-        if source is None and not pg_options.is_on(section, "no_leader"):
-            continue
+    for method in usable_methods(instance, source, methods):
         if make_way is not None:
             make_way(method)
         try:
-            _attempt(instance, method, section, source, in_haste)
+            _attempt(instance, method, source, in_haste)
             return
         except ServerError as error:
             if instance.cancelled():
@@ -92,6 +94,60 @@ def clone(
         raise ServerError("there is no server to clone from", hint="The member tries again once there is a leader.")
     last = failures[-1]
     raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last.hint)
+
+
+def usable_methods(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None) -> list[str]:
+    """Returns the methods to try, by default the configured ones. Without a source, these are the ones that need none."""
+    listed = instance.options.create_replica_methods if methods is None else methods
+    return [
+        name for name in listed if source is not None or pg_options.is_on(instance.options.section.get(name), "no_leader")
+    ]
+
+
+def overwrites(instance: Instance, method: str) -> bool:
+    """Returns whether the method works on the files that are there, and restores only the differences."""
+    return pg_options.is_on(instance.options.section.get(method), "keep_data")
+
+
+def measure(instance: Instance, source: Upstream | None, method: str) -> tuple[list[Need], str | None]:
+    """Returns what the method writes to each directory here. Unknown sizes are 0, and come with the reason."""
+    data_dir = instance.data_dir
+    section = instance.options.section.get(method) if method == "basebackup" else None
+    mapped, arguments = tablespace_mappings(pg_options.arguments(section, _OURS)[0])
+    waldir = [Path(each.partition("=")[2]) for each in arguments if each.startswith("--waldir=")]
+    external_wal = data_removal.wal_elsewhere(data_dir) or staging.wal_place(data_dir)
+    wal_directories = waldir or [data_dir, *filter(None, [external_wal])]  # the WAL is staged with the data
+    if source is None:
+        return [Need(path) for path in (data_dir, *wal_directories)], "there is no server to measure"
+    try:
+        size = source_size.measure(instance, source)
+    except ServerError as error:
+        unmeasured = f"the size of {source.name} is not known ({error})"
+        log.info("%s", unmeasured)
+        directories = (data_dir, *wal_directories, *_tablespaces(instance, source, mapped).values())
+        return [Need(path) for path in directories], unmeasured
+    wal = _WAL_SEGMENTS * size.wal_segment
+    needs = [Need(data_dir, size.data, size.data + size.doubtful), *(Need(path, wal, wal) for path in wal_directories)]
+    # The location of an in-place tablespace is relative to the data directory.
+    needs += [Need(data_dir / mapped.get(location, location), used, used) for location, used in size.tablespaces.items()]
+    return needs, None
+
+
+def _within_disk_space(instance: Instance, source: Upstream | None, method: str) -> Instance:
+    """Returns the instance with a guard of the disks that the method writes to. Raises ServerError if the clone cannot fit.
+
+    An operator's command is only guarded: it may mount a snapshot, or restore just the differences.
+    """
+    is_ours = method == "basebackup" or (method in instance.clone_methods and method not in instance.options.section)
+    with files.writing(instance.data_dir):
+        needs, _ = measure(instance, source, method)
+        for left in instance.data_dir.glob(f"{staging.NAME}*"):  # an interrupted clone takes space, and may have a server
+            postmasters.end_all_in(instance, left)
+        staging.discard(instance.data_dir, [need.directory for need in needs])
+        volumes = disk_space.volumes(needs, {})
+        if is_ours and (refusal := clone_plan.why_too_large(volumes)):
+            raise clone_plan.refused(refusal)
+        return disk_space.guarded(instance, volumes)
 
 
 def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
@@ -111,16 +167,18 @@ def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
     return programs.of_server(instance, major)
 
 
-def _attempt(instance: Instance, method: str, section: object, source: Upstream | None, in_haste: bool) -> None:
+def _attempt(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
+    section = instance.options.section.get(method)
+    guarded = _within_disk_space(instance, source, method)
     before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
     wal = staging.wal_place(instance.data_dir)
     try:
         if method == "basebackup" and source is not None:
-            _base_backup(instance, section, source, in_haste)
+            _base_backup(guarded, section, source, lambda: in_haste and instance.cancelled())
         elif section is None and method in instance.clone_methods:
-            instance.clone_methods[method](instance, source)
+            instance.clone_methods[method](guarded, source)
         else:
-            _custom(instance, method, section if isinstance(section, Mapping) else {}, source)
+            _custom(guarded, method, section if isinstance(section, Mapping) else {}, source)
         if not (instance.data_dir / files.PG_CONTROL).is_file():
             raise ServerError(
                 f"the method {method} made no data directory",
@@ -131,14 +189,14 @@ def _attempt(instance: Instance, method: str, section: object, source: Upstream 
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)
     except ServerError:
-        if not pg_options.is_on(section, "keep_data") and not (in_haste and instance.cancelled()):
+        if not overwrites(instance, method) and not (in_haste and instance.cancelled()):
             data_removal.remove_new(instance.data_dir, before)
             if wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
                 data_removal.remember_wal(instance.data_dir, wal)
         raise
 
 
-def _base_backup(instance: Instance, section: object, source: Upstream, in_haste: bool) -> None:
+def _base_backup(instance: Instance, section: object, source: Upstream, leaves_files: Callable[[], bool]) -> None:
     known = programs.version_of(instance, instance.after(_SLOT_LIMIT), "pg_basebackup")
     major = version.parse_major(str(version.major_of(known)))
     extra, left_out = basebackup_arguments(section, major)
@@ -171,7 +229,7 @@ def _base_backup(instance: Instance, section: object, source: Upstream, in_haste
         with files.writing(instance.data_dir):
             staging.finish(staged)
     finally:
-        if not (in_haste and instance.cancelled()):
+        if not leaves_files():
             with suppress(OSError):
                 staging.discard(instance.data_dir, spaces)
 

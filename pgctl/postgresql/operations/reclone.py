@@ -1,40 +1,63 @@
 """Replaces a member's data by a new clone: first the clone, then the removal.
 
 The present data move into a shelter (`replaced_data`), and come back if the clone fails. That is not possible if the disk
-has no room for both, or if the replica method needs their place for itself. Then the source is first read to its end, so
-that a damaged page or an unreadable file there is found while this member still has its copy.
+has no space for both, or if the replica method needs their place for itself. `plan` finds that out before anything is moved.
+The data then go first, but only with the gate's permission, and only after the source has been read to its end, so that a
+damaged page or an unreadable file there is found while this member still has its copy.
+
+Invariant. No failure leads to a removal: neither that of a measurement, nor of a move, nor of the clone.
 """
 
-import errno
 import logging
-import os
 from collections.abc import Mapping
 
+from pgctl.model import clone_plan
+from pgctl.model import permission as permissions
+from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.permission import Removal
 from pgctl.model.server_config import Replacement, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import clone, host_files, outside, remove_data, replaced_data
+from pgctl.postgresql.operations import clone, disk_space, host_files, outside, remove_data, replaced_data
+from pgctl.postgresql.operations.disk_space import Need
 from pgctl.postgresql.process import controldata
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import ServerError, explained
 
 log = logging.getLogger(__name__)
 
-_DISK_FULL = os.strerror(errno.ENOSPC)
 
-
-def why_data_go_first(instance: Instance, method: str) -> str | None:
-    """Returns why this method cannot make a clone while the present data are kept, or None if it can."""
-    if pg_options.is_on(instance.options.section.get(method), "keep_data"):
-        return f"the replica method {method} overwrites them in place"
-    if not instance.data_dir.exists():
-        return None
+def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
+    """Measures the source and this host, and returns the plan for the first usable method. Changes nothing."""
+    method = next(iter(clone.usable_methods(instance, source, methods)), "basebackup")
     try:
-        volume = replaced_data.first_volume(instance.data_dir)
-        if volume is not None and _needs_empty_directories(instance, method):
-            return f'the replica method {method} needs all of "{volume}"'
-        return replaced_data.lack_of_room(instance.data_dir)
+        if conflict := _endangers_kept_data(instance, method):
+            return ClonePlan(refusal=conflict)
+        present = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
+        needs, unmeasured = clone.measure(instance, source, method)
+        if unmeasured:
+            needs += map(Need, present)
+        volumes = disk_space.volumes(needs, present)
+        obstacle = _method_obstacle(instance, method) if present else None
     except (OSError, ServerError) as error:
-        return f"they cannot be measured: {error}"
+        return ClonePlan(refusal=f"the present data cannot be measured: {error}")
+    return clone_plan.plan(volumes, obstacle, unmeasured=unmeasured, loss_accepted=loss_accepted)
+
+
+def _method_obstacle(instance: Instance, method: str) -> str | None:
+    if clone.overwrites(instance, method):
+        return f"the replica method {method} overwrites them in place"
+    volume = replaced_data.first_volume(instance.data_dir)
+    if volume is not None and _needs_empty_directories(instance, method):
+        return f'the replica method {method} needs all of "{volume}"'
+    return None
+
+
+def _endangers_kept_data(instance: Instance, method: str) -> str | None:
+    """Returns why the method must not run: it may empty a directory, and a shelter in there with it."""
+    shelter = replaced_data.inner_shelter(instance.data_dir)
+    if shelter is not None and _needs_empty_directories(instance, method):
+        return f'the replica method {method} needs all of "{shelter.parent}", and data are kept in "{shelter}"'
+    return None
 
 
 def _needs_empty_directories(instance: Instance, method: str) -> bool:
@@ -47,71 +70,74 @@ def _needs_empty_directories(instance: Instance, method: str) -> bool:
 
 def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None, replacing: Replacement) -> None:
     """Replaces the data of a stopped server. Raises ServerError; the data are then back, unless they had to go first."""
-    _settle_last_clone(instance)
+    replacing = _settle_last_clone(instance, replacing)
     host_files.save(instance)
-    attempt = _Attempt(instance, source, replacing)
     try:
-        attempt.run(methods)
-    except ServerError as error:
-        if not attempt.sheltered or _DISK_FULL not in str(error) or instance.cancelled():
-            raise
-        _Attempt(instance, source, replacing, "the disk filled up during the clone").run(methods)
-
-
-def _settle_last_clone(instance: Instance) -> None:
-    """Frees the shelter if it is still in use. Of the last clone and the data before it, the usable ones are kept."""
-    if replaced_data.read(instance.data_dir) is None:
-        return
-    control = controldata.read_if_possible(instance)
-    if control is None or control.incomplete or (instance.data_dir / "backup_label").exists():
+        clone.clone(instance, source, methods, make_way=_PresentData(instance, source, replacing).make_way)
+    except ServerError:
         replaced_data.put_back(instance.data_dir)
-    replaced_data.remove(instance.data_dir)
+        raise
+    replaced_data.note_complete_clone(instance.data_dir)
 
 
-class _Attempt:
-    """One pass through the replica methods. `obstacle` says why the data cannot be kept, if that is known already."""
+def _settle_last_clone(instance: Instance, replacing: Replacement) -> Replacement:
+    """Frees the shelter without deleting the data in it. Returns how to treat the data that are in place afterwards.
 
-    def __init__(self, instance: Instance, source: Upstream | None, replacing: Replacement, obstacle: str = "") -> None:
+    If the last clone has never become consistent, the data before it come back, on the terms on which they were kept.
+    """
+    earlier = replaced_data.read(instance.data_dir)
+    if earlier is None:
+        return replacing
+    control = controldata.read_if_possible(instance)
+    if (control is not None and control.incomplete) or (instance.data_dir / "backup_label").exists():
+        replaced_data.put_back(instance.data_dir)
+        replacing = replacing._replace(wal_end=earlier.wal_end, permission=None)
+    replaced_data.vacate(instance.data_dir, instance.clock.wall())
+    return replacing
+
+
+class _PresentData:
+    """The data to be replaced, during one pass through the replica methods."""
+
+    def __init__(self, instance: Instance, source: Upstream | None, replacing: Replacement) -> None:
         self._instance = instance
         self._source = source
         self._replacing = replacing
-        self._obstacle = obstacle
         self._source_proven = replacing.loss_accepted
-        self._removed = False
-        self.sheltered = False
+        self._in_place = instance.data_dir.exists()
 
-    def run(self, methods: tuple[str, ...] | None) -> None:
-        data_dir = self._instance.data_dir
-        try:
-            clone.clone(self._instance, self._source, methods, make_way=self._make_way)
-        except ServerError:
-            replaced_data.put_back(data_dir)
-            raise
-        replaced_data.note_complete_clone(data_dir)
-
-    def _make_way(self, method: str) -> None:
+    def make_way(self, method: str) -> None:
+        """Frees the place of the data for this method. Raises ServerError, and then no further method is tried."""
         instance = self._instance
-        if self.sheltered or self._removed or not instance.data_dir.exists():
-            return
-        obstacle = self._obstacle or why_data_go_first(instance, method) or self._shelter()
-        if obstacle is not None:
+        if self._in_place and (obstacle := self._why_go_first(method)):
             log.warning("the data cannot be kept during the clone: %s", obstacle)
-            self._prove_source()
-            if pg_options.is_on(instance.options.section.get(method), "keep_data"):
-                return
-            remove_data.remove(instance.data_dir, self._replacing.reason)
-            self._removed = True
-        outside.clear(instance.data_dir, instance.clock.wall())
+            self._give_up(method)
+        elif self._in_place:
+            with explained(f'could not move the data in "{instance.data_dir}" out of the way of the clone'):
+                replaced_data.shelter(instance.data_dir, self._replacing.wal_end, instance.clock.wall())
+            self._note_gone()
+        if conflict := _endangers_kept_data(instance, method):
+            raise ServerError(conflict, hint="The agent's log says why the methods before it have failed.")
 
-    def _shelter(self) -> str | None:
-        """Moves the data into their shelter, or returns why that has failed."""
-        try:
-            replaced_data.shelter(self._instance.data_dir, self._replacing.wal_end)
-        except (OSError, ServerError) as error:
-            replaced_data.put_back(self._instance.data_dir)
-            return f"they cannot be moved: {error}"
-        self.sheltered = True
-        return None
+    def _why_go_first(self, method: str) -> str | None:
+        """Measures again, as the server has run since the plan, and this may be a later method."""
+        if self._replacing.permission is None:
+            return None
+        current = plan(self._instance, self._source, (method,), loss_accepted=self._replacing.loss_accepted)
+        if current.refusal:
+            raise clone_plan.refused(current.refusal)
+        return current.data_go_first
+
+    def _give_up(self, method: str) -> None:
+        permissions.require(self._replacing.permission, Removal.PRESENT_DATA)
+        self._prove_source()
+        if not clone.overwrites(self._instance, method):
+            remove_data.remove(self._instance.data_dir, self._replacing.reason, self._replacing.permission)
+            self._note_gone()
+
+    def _note_gone(self) -> None:
+        self._in_place = False
+        outside.clear(self._instance.data_dir, self._instance.clock.wall())
 
     def _prove_source(self) -> None:
         if self._source_proven:

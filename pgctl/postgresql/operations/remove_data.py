@@ -1,6 +1,6 @@
 """Removes a data directory or sets it aside, together with its linked pg_wal and tablespaces.
 
-Only called if the gate `ha.irreversible` allows it. The reason is logged before anything is touched.
+A removal takes the permission of the gate `ha.irreversible`. The reason is logged before anything is touched.
 """
 
 import logging
@@ -8,9 +8,11 @@ import os
 import shutil
 from pathlib import Path
 
+from pgctl.model import permission as permissions
+from pgctl.model.permission import Permission, Removal
 from pgctl.postgresql import files
 from pgctl.postgresql.process import rewinding
-from pgctl.primitives.errors import explained
+from pgctl.primitives.errors import ServerError, explained
 
 log = logging.getLogger(__name__)
 
@@ -39,11 +41,23 @@ def own_tablespace_files(data_dir: Path, path: Path) -> list[Path]:
     return found if major or len(found) == 1 else []  # a clone that was cut short may not say of what version it is
 
 
-def remove(data_dir: Path, reason: str, keep: str = "") -> None:
+def remove(data_dir: Path, reason: str, permission: Permission | None, keep: str = "") -> None:
     """Removes everything except `keep`. If the file system refuses, sets it aside instead.
 
     Raises ServerError; with `keep` also OSError.
     """
+    permissions.require(permission, Removal.PRESENT_DATA)
+    _remove(data_dir, reason, keep)
+
+
+def remove_remains(data_dir: Path, reason: str) -> None:
+    """Removes files that have no pg_control, so that no server can use them. Raises ServerError if they have one."""
+    if (data_dir / files.PG_CONTROL).exists():
+        raise ServerError(f'"{data_dir}" is not removed, because it is a data directory')
+    _remove(data_dir, reason, "")
+
+
+def _remove(data_dir: Path, reason: str, keep: str) -> None:
     log.warning('removing the data directory "%s": %s', data_dir, reason)
     try:
         place = wal_elsewhere(data_dir)

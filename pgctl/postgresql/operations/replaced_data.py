@@ -3,38 +3,40 @@
 The clone needs the same paths, so the present files move out of its way. Each directory that holds some of them (the data
 directory, an external pg_wal, each tablespace) gets a *shelter* on its own file system, so that moving is only renaming.
 The shelter is `<directory>.replaced`. If the directory is a volume, or its parent is not writable, it is a hidden
-subdirectory instead.
+subdirectory instead. If the next clone begins before the gate has allowed their removal, the files stay in the shelter
+under a name with the date, until an operator deletes them.
 
 Invariant. The shelter of the data directory holds a record of all shelters and of the `Stage`. The record is written before
 each step, and each step may be repeated. So after a crash at any point `recover` can put the data back whole.
 """
 
+import fcntl
 import logging
 import os
 import shutil
-from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model import permission as permissions
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import ReplacedData, WalEnd
+from pgctl.model.permission import Permission, Removal
+from pgctl.model.server import REPLACED_FILES, ReplacedData, WalEnd
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives import file_versions
-from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
 _RECORD = "record.json"
-_FILES = "files"
-_HEADROOM = 1.1
-"""A clone is taken to need this many times the space of the data that it replaces."""
+_FILES = REPLACED_FILES
+_KEPT = "kept"
 
 
 class Stage(StrEnum):
@@ -42,6 +44,7 @@ class Stage(StrEnum):
     SHELTERED = "sheltered"  # all files are in their shelters, and whatever is in their place belongs to the clone
     REPLACED = "replaced"  # the clone is complete
     OBSOLETE = "obsolete"  # the shelters are being removed
+    KEEPING = "keeping"  # the files are being renamed to `kept_as`
 
 
 class Record(NamedTuple):
@@ -50,40 +53,40 @@ class Record(NamedTuple):
     """The shelter of each directory. The data directory comes first."""
     wal_end: WalEnd | None = None
     """See `ReplacedData.wal_end`."""
+    kept_as: str = ""
 
 
-# --- whether there is room --------------------------------------------------------------------------------------------
-
-
-def lack_of_room(data_dir: Path) -> str | None:
-    """Says which file system cannot hold a clone beside the present data, or returns None. Raises OSError."""
-    needed: Counter[int] = Counter()
-    directories = {}
-    for directory, entries in _own_files(data_dir):
-        device = directory.stat().st_dev
-        directories[device] = directory
-        needed[device] += sum(map(_size, entries))
-    for device, size in needed.items():
-        free = shutil.disk_usage(directories[device]).free
-        if free < _HEADROOM * size:
-            return f'"{directories[device]}" has {show_bytes(free)} free, and the data there take {show_bytes(size)}'
-    return None
+# --- where the data are -------------------------------------------------------------------------------------------------
 
 
 def first_volume(data_dir: Path) -> Path | None:
     """Returns a directory that its shelter would not leave empty, or None if there is none. Raises OSError."""
-    return next((directory for directory, _ in _own_files(data_dir) if not _has_place_beside(directory)), None)
+    return next((directory for directory, _ in own_files(data_dir) if not _has_place_beside(directory)), None)
 
 
 def _has_place_beside(directory: Path) -> bool:
     return not os.path.ismount(directory) and os.access(directory.parent, os.W_OK)
 
 
-def _size(path: Path) -> int:
-    return files.size_of(path) if path.is_dir() and not path.is_symlink() else path.lstat().st_size
+def inner_shelter(data_dir: Path) -> Path | None:
+    """Returns a shelter that holds files and lies inside one of the server's directories, or None if there is none."""
+    record = _read(data_dir)
+    places = [*(record.shelters.values() if record else ()), *(path.parent for paths in copies(data_dir) for path in paths)]
+    return next((place for place in places if place.name == remove_data.SHELTER), None)
 
 
-def _own_files(data_dir: Path) -> Iterator[tuple[Path, list[Path]]]:
+def check_rewind(data_dir: Path) -> None:
+    """Raises NotBegun if pg_rewind would delete kept data: it removes every file that its source lacks."""
+    with files.writing(data_dir):
+        exposed = [path for paths in copies(data_dir) for path in paths if path.parent.name == remove_data.SHELTER]
+    if exposed:
+        raise NotBegun(
+            f'pg_rewind would delete the data that are kept in "{exposed[0].parent}"',
+            hint="Move that directory to another volume, or delete it; then this member is rewound.",
+        )
+
+
+def own_files(data_dir: Path) -> Iterator[tuple[Path, list[Path]]]:
     """Yields each directory that holds files of this server, with these files. The data directory comes first."""
     place = data_dir.resolve()
     wal = place / "pg_wal"
@@ -105,29 +108,50 @@ def _entries(directory: Path) -> list[Path]:
 # --- moving the data out of the way, and back ---------------------------------------------------------------------------
 
 
-def shelter(data_dir: Path, wal_end: WalEnd | None) -> None:
+def shelter(data_dir: Path, wal_end: WalEnd | None, now: Wall) -> None:
     """Moves the data into shelters. After an OSError or a ServerError the caller must call `put_back`."""
     staging.discard(data_dir, [])
-    own_files = dict(_own_files(data_dir))
+    present = dict(own_files(data_dir))
     external_wal = remove_data.wal_elsewhere(data_dir)
-    record = Record(Stage.MOVING, {directory: _make_shelter(directory) for directory in own_files}, wal_end)
+    record = Record(Stage.MOVING, {directory: _make_shelter(directory, now) for directory in present}, wal_end)
     _write(record)
-    for directory, entries in own_files.items():
+    for directory, entries in present.items():
         _move(entries, directory, record.shelters[directory] / _FILES)
     _write(record._replace(stage=Stage.SHELTERED))
     remove_data.remember_wal(data_dir, external_wal)
     log.info('the present data are kept in "%s" until the clone has caught up', _main_shelter(record))
 
 
-def _make_shelter(directory: Path) -> Path:
+def _make_shelter(directory: Path, now: Wall) -> Path:
     inside, beside = _possible_shelters(directory)
-    if inside.exists():  # no record names it, so it holds nothing that is needed
-        shutil.rmtree(inside)
-    (inside / _FILES).mkdir(parents=True)
-    inside.chmod(0o700)
-    with suppress(OSError):  # only the attempt shows that the directory is a bind mount
-        return inside.rename(beside) if _has_place_beside(directory) else inside
-    return inside
+    place = inside
+    inside.mkdir(mode=0o700, exist_ok=True)
+    _prepare_files(inside, now)
+    if _has_place_beside(directory):
+        with suppress(OSError):  # only the attempt shows that the directory is a bind mount
+            beside.mkdir(mode=0o700, exist_ok=True)
+            _prepare_files(beside, now)
+            (inside / _FILES).rename(beside / _FILES)
+            place = beside
+        unused = inside if place == beside else beside
+        for path in (unused / _FILES, unused):
+            _remove_if_empty(path)
+    files.sync_directory(place)
+    files.sync_directory(place.parent)
+    return place
+
+
+def _prepare_files(place: Path, now: Wall) -> None:
+    """Makes the empty directory for the files. Files that no readable record names are kept: nothing is known of them."""
+    _remove_if_empty(place / _FILES)
+    if (place / _FILES).exists():
+        (place / _FILES).rename(place / files.dated(_KEPT, now))
+    (place / _FILES).mkdir(mode=0o700)
+
+
+def _remove_if_empty(directory: Path) -> None:
+    with suppress(OSError):
+        directory.rmdir()
 
 
 def _possible_shelters(directory: Path) -> tuple[Path, Path]:
@@ -150,7 +174,7 @@ def note_complete_clone(data_dir: Path) -> None:
 def put_back(data_dir: Path) -> None:
     """Removes the clone, whose server must not run, and moves the sheltered data back, if any. Raises ServerError."""
     record = _read(data_dir)
-    if record is None or record.stage is Stage.OBSOLETE:
+    if record is None or record.stage in (Stage.OBSOLETE, Stage.KEEPING):
         return
     with files.writing(data_dir):
         if record.stage is Stage.REPLACED:
@@ -183,6 +207,8 @@ def recover(data_dir: Path) -> None:
     """Puts the data back if an agent has ended while it replaced them. Raises ServerError."""
     if (record := _read(data_dir)) is not None and record.stage in (Stage.MOVING, Stage.SHELTERED):
         put_back(data_dir)
+    elif record is not None and record.stage is Stage.KEEPING:
+        _keep(record)
 
 
 # --- after the clone --------------------------------------------------------------------------------------------------
@@ -194,17 +220,65 @@ def read(data_dir: Path) -> ReplacedData | None:
         record = _read(data_dir)
     except ServerError:  # what cannot be read is not removed
         return None
-    if record is None or record.stage in (Stage.MOVING, Stage.SHELTERED):
+    if record is None or record.stage not in (Stage.REPLACED, Stage.OBSOLETE):
         return None
     return ReplacedData(str(_main_shelter(record)), record.wal_end)
 
 
-def remove(data_dir: Path) -> None:
-    """Removes the sheltered data permanently, if there are any. Raises ServerError."""
-    record = _read(data_dir)
-    if record is None:
-        return
-    _write(record._replace(stage=Stage.OBSOLETE, wal_end=None))
+def copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
+    """Yields the paths of each copy that a complete clone has replaced, oldest first. Raises OSError and ServerError."""
+    for place in filter(os.path.isdir, _possible_shelters(data_dir.resolve())):
+        for kept in sorted(place.glob(f"{_KEPT}-*")):
+            yield kept, *(target for _, target in remove_data.linked_directories(kept) if target.name == kept.name)
+    if (record := _read(data_dir)) is not None and record.stage is Stage.REPLACED:
+        yield *(place / _FILES for place in record.shelters.values()), _main_shelter(record) / _RECORD
+
+
+def vacate(data_dir: Path, now: Wall) -> None:
+    """Frees the shelters for the next clone. Their data are kept, unless their removal has begun. Raises ServerError."""
+    with _locked_record(data_dir) as record:
+        if record is not None and record.stage is Stage.OBSOLETE:
+            _remove_obsolete(data_dir, record)
+        elif record is not None and record.stage is Stage.REPLACED:
+            keeping = record._replace(stage=Stage.KEEPING, kept_as=files.dated(_KEPT, now))
+            _write(keeping)
+            _keep(keeping)
+
+
+def _keep(record: Record) -> None:
+    """Renames the files, and links them to their own WAL and tablespaces, so that a server can be started on them."""
+    kept = _main_shelter(record) / record.kept_as
+    with files.writing(kept):
+        for place in record.shelters.values():
+            if (place / _FILES).exists():
+                (place / _FILES).rename(place / record.kept_as)
+                files.sync_directory(place)
+        if kept.is_dir():
+            wal_volume = (kept / "pg_wal", next(iter(record.shelters)) / "pg_wal")
+            for link, target in (wal_volume, *remove_data.linked_directories(kept)):
+                if target in record.shelters:
+                    _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept / ".link")
+        (_main_shelter(record) / _RECORD).unlink()
+    log.warning('the data from before the last clone are kept in "%s" until you delete them', kept)
+
+
+def _replace_link(link: Path, target: Path, scratch: Path) -> None:
+    scratch.unlink(missing_ok=True)
+    scratch.symlink_to(target)
+    scratch.rename(link)
+    files.sync_directory(link.parent)
+
+
+def remove(data_dir: Path, permission: Permission | None) -> None:
+    """Permanently removes the data that a complete clone has replaced, if there are any. Raises ServerError."""
+    permissions.require(permission, Removal.REPLACED_DATA)
+    with _locked_record(data_dir) as record:
+        if record is not None and record.stage in (Stage.REPLACED, Stage.OBSOLETE):
+            _write(record._replace(stage=Stage.OBSOLETE, wal_end=None))
+            _remove_obsolete(data_dir, record)
+
+
+def _remove_obsolete(data_dir: Path, record: Record) -> None:
     if not rewinding.cut_short(data_dir):
         rewinding.unmark(data_dir)  # a later pg_control may get the inode that the mark names
     try:
@@ -212,7 +286,7 @@ def remove(data_dir: Path) -> None:
     except OSError as error:
         files.remove_if_there(_main_shelter(record) / _RECORD)  # another attempt would fail alike
         raise ServerError(
-            f'could not remove the replaced data in "{_main_shelter(record)}"',
+            f'could not remove the replaced data in "{_main_shelter(record) / _FILES}"',
             detail=f"{error.filename}: {error.strerror}",
             hint="They are no longer needed: delete them by hand.",
         ) from error
@@ -222,9 +296,10 @@ def remove(data_dir: Path) -> None:
 def _remove_shelters(record: Record) -> None:
     """Removes the record last, so that an interrupted removal is continued."""
     for place in reversed(record.shelters.values()):
-        for path in (place / _FILES, place):
-            if path.exists():
-                shutil.rmtree(path)
+        if (place / _FILES).exists():
+            shutil.rmtree(place / _FILES)
+        (place / _RECORD).unlink(missing_ok=True)
+        _remove_if_empty(place)
 
 
 # --- the record -------------------------------------------------------------------------------------------------------
@@ -234,10 +309,22 @@ def _main_shelter(record: Record) -> Path:
     return next(iter(record.shelters.values()))
 
 
+@contextmanager
+def _locked_record(data_dir: Path) -> Iterator[Record | None]:
+    """Gives the record once no other thread works on it. A removal runs beside the cycle, and may meet the next clone."""
+    with ExitStack() as stack:
+        if (record := _read(data_dir)) is not None:
+            with files.writing(data_dir), suppress(FileNotFoundError):
+                descriptor = os.open(_main_shelter(record), os.O_RDONLY)
+                stack.callback(os.close, descriptor)
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield _read(data_dir)
+
+
 def _write(record: Record) -> None:
     shelters = {str(directory): str(place) for directory, place in record.shelters.items()}
     wal_end = record.wal_end._asdict() if record.wal_end else None
-    document = {"stage": str(record.stage), "shelters": shelters, "wal_end": wal_end}
+    document = {"stage": str(record.stage), "shelters": shelters, "wal_end": wal_end, "kept_as": record.kept_as}
     files.write(_main_shelter(record) / _RECORD, file_versions.dumps(document), 0o600)
 
 
@@ -249,7 +336,8 @@ def _read(data_dir: Path) -> Record | None:
             shelters = {Path(directory): Path(str(path)) for directory, path in named.items()}
             # A base backup of another member may have brought that member's record along.
             if document.get("stage") in tuple(Stage) and next(iter(shelters.values()), None) == place:
-                return Record(Stage(str(document["stage"])), shelters, _wal_end(document.get("wal_end")))
+                kept_as = str(document.get("kept_as") or "")
+                return Record(Stage(str(document["stage"])), shelters, _wal_end(document.get("wal_end")), kept_as)
     return None
 
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pgctl.postgresql import files
-from pgctl.postgresql.operations import remove_data
+from pgctl.postgresql.operations import disk_space, remove_data
 from pgctl.primitives.errors import ServerError
 
 NAME = ".pgctl-clone"
@@ -51,13 +51,17 @@ def discard(data_dir: Path, tablespaces: list[Path]) -> None:
 def finish(staged: Path) -> None:
     """Moves a complete copy to its place, as a standby's data. Raises OSError."""
     (staged / "standby.signal").touch()
+    if (staged / remove_data.SHELTER).exists():  # a copy of what the source keeps aside would collide with our shelter
+        shutil.rmtree(staged / remove_data.SHELTER)
     for link in (staged / "pg_tblspc").iterdir():
         if link.is_symlink() and (path := Path(os.readlink(link))).name == staged.name:
             for entry in path.iterdir():
                 entry.rename(path.parent / entry.name)
             path.rmdir()
+            files.sync_directory(path.parent)
             link.unlink()
             link.symlink_to(path.parent)
+    files.sync_directory(staged / "pg_tblspc")
     put_in_place(staged)
 
 
@@ -66,6 +70,8 @@ def put_in_place(staged: Path) -> None:
     data_dir = staged.parent
     put_wal(staged, wal_place(data_dir), data_dir)
     for name in sorted(os.listdir(staged), key=lambda name: name == "global"):
+        if name == "global":
+            files.sync_directory(data_dir)  # a power cut must not leave pg_control without the rest
         (staged / name).rename(data_dir / name)
     data_dir.chmod(staged.stat().st_mode & 0o777)
     staged.rmdir()
@@ -96,10 +102,12 @@ def emptied(data_dir: Path) -> Iterator[None]:
 
 
 def put_wal(copy: Path, place: Path | None, data_dir: Path) -> None:
-    """Moves the WAL of a new clone to `place`, and leaves a link in the clone. Raises OSError."""
+    """Moves the WAL of a new clone to `place`, and leaves a link in the clone. Raises OSError and ServerError."""
     wal = copy / "pg_wal"
     if place is None or wal.is_symlink() or place == wal:
         return
+    if place.stat().st_dev != wal.stat().st_dev:
+        disk_space.require(place, files.size_of(wal))
     for entry in wal.iterdir():
         shutil.move(entry, place / entry.name)
     os.sync()  # it may have come from another file system

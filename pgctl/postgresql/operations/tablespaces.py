@@ -9,6 +9,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
+from pgctl.model import permission as permissions
+from pgctl.model.permission import Permission, Removal
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data
 
@@ -26,8 +28,9 @@ def put_aside(data_dir: Path) -> None:
         files.write(data_dir / _LIST, json.dumps([str(path) for path in kept]))
 
 
-def remove(data_dir: Path) -> None:
-    """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError."""
+def remove(data_dir: Path, permission: Permission | None) -> None:
+    """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError, ServerError."""
+    permissions.require(permission, Removal.PRESENT_DATA)
     if kept := _listed(data_dir):
         (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
         for link, _ in list(_linked(data_dir)):
@@ -41,6 +44,8 @@ def take_back(data_dir: Path) -> bool:
     whole = all(map(Path.exists, _listed(data_dir)))
     if whole:
         (data_dir / _LIST).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
+    else:
+        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
     for _, space in _linked(data_dir):
         for kept in space.glob(f"{_FORMER}PG_*"):
             place = kept.with_name(kept.name.removeprefix(_FORMER))

@@ -10,9 +10,11 @@ from functools import partial
 from typing import Self
 
 from pgctl.config.sections import BootstrapSection, PostgresSection
+from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, RejectedParameter, State
+from pgctl.model.permission import Permission
 from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -521,10 +523,9 @@ class Server:
         except ServerError as error:
             log.error("%s", error.with_hint)
 
-    def why_data_go_first(self) -> str | None:
-        """Why a clone could not be made beside the present data, or None if it could. Any thread may call it."""
-        instance = self.configured()
-        return reclone.why_data_go_first(instance, next(iter(instance.options.create_replica_methods), "basebackup"))
+    def plan_clone(self, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
+        """Whether a clone of `source` fits, and the present data can be kept meanwhile. Any thread may call it."""
+        return reclone.plan(self.configured(), source, methods, loss_accepted=loss_accepted)
 
     def put_back_replaced_data(self) -> None:
         """Removes a clone whose server does not start, if the data that it has replaced are kept. Raises ServerError."""
@@ -532,10 +533,10 @@ class Server:
         replaced_data.put_back(self._instance.data_dir)
         self._state.problem = ""
 
-    def remove_replaced_data(self) -> None:
+    def remove_replaced_data(self, permission: Permission | None) -> None:
         """Removes the data that a clone has replaced. That may take long; a failure is only logged."""
         try:
-            replaced_data.remove(self._instance.data_dir)
+            replaced_data.remove(self._instance.data_dir, permission)
         except ServerError as error:
             log.error("%s", error.with_hint)
 
@@ -552,6 +553,7 @@ class Server:
         `before` is called once the source has answered, and nothing here is changed yet.
         Raises NotBegun if nothing was done. After another ServerError the data are as pg_rewind left them; see `detail`.
         """
+        replaced_data.check_rewind(self._instance.data_dir)
         timeline = rewind.prepare_source(self.configured(conf), source)
         before()
         if self.is_running():

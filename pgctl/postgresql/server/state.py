@@ -11,6 +11,7 @@ from pgctl.postgresql import files, listening
 from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, replaced_data, restored_by_hand, set_aside
+from pgctl.postgresql.operations.kept_data import KeptDataReader
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.sql import queries
@@ -32,6 +33,7 @@ class StateReader:
     def __init__(self, configuration: Configuration, completions: tuple[Completion, ...]) -> None:
         self._completions = completions
         self._configuration = configuration
+        self._kept_data = KeptDataReader()
         self.probe = Probe()
         self.problem = ""
         """Why the last operation on a server that is down failed."""
@@ -77,6 +79,7 @@ class StateReader:
             restored_to=recovery_target.moment(data_dir),
             to_recover=restored_by_hand.goal(instance),
             history=timeline_history.of(instance, timeline),
+            kept_data=self._kept_data.read(instance),
             replaced_data=replaced_data.read(data_dir),
             last_backup=self.last_backup,
             archive_failing_since=failing,

@@ -12,6 +12,7 @@ continues by the state of its own data.
 from dataclasses import replace
 
 from pgctl.ha import irreversible
+from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server as server_facts
@@ -239,5 +240,5 @@ def clone_leader(view: ReadView) -> Plan:
     job = Rebuild(
         source=origin, conf=upstreams.standby_conf(view), why=why, own_wal=own_wal, identifier=identifier, former=former
     )
-    job = irreversible.with_safe_source(view, job)
+    job = irreversible.with_safe_source(view, data_actions.as_requested(view, job))
     return replace(lead_actions.start(view, job), reason=f"from {origin.name}" if origin else "")

@@ -30,6 +30,7 @@ from pgctl.config.sections import BootstrapSection, CtlSection, WatchdogSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, MoveFence, PublishMember
 from pgctl.ha.types.view import MemberConfig
+from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.failsafe import Promise
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, State
@@ -395,7 +396,7 @@ class FakeServer(Server):
     def put_back_replaced_data(self) -> None:
         self._do("put back")
 
-    def remove_replaced_data(self) -> None:
+    def remove_replaced_data(self, permission) -> None:
         self._do("remove replaced data")
 
     def clone(
@@ -407,6 +408,8 @@ class FakeServer(Server):
     ) -> None:
         self.progress("copied 1 of 2 MB")
         self.reason = replacing.reason if replacing else ""
+        if replacing and replacing.permission:
+            self._do("delete first")
         self._do("replace" if replacing else "clone")
 
     def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
@@ -422,6 +425,11 @@ class FakeServer(Server):
     ) -> None:
         self._do("rewind")
         before()
+
+    clone_plan = ClonePlan()
+
+    def plan_clone(self, source, methods, *, loss_accepted):
+        return self.clone_plan
 
     def check_set_aside(self, *, required):
         if required and self.fails.get("check_set_aside"):

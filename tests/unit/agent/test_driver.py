@@ -74,6 +74,7 @@ def requests() -> list[type[Request[Any]]]:
 
 
 SAMPLES: dict[str, Any] = {
+    "permission": None,
     "members": (), "optional": frozenset(), "silent": frozenset(), "current": True,
     "upstream": Upstream("b", "192.0.2.1", 5432),
     "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,

@@ -30,6 +30,7 @@ from pgctl.ha.types.jobs import (
     Stop,
 )
 from pgctl.ha.types.view import JobState
+from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, PendingParameter, State
@@ -40,6 +41,7 @@ from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Seconds
+from tests.permissions import FOR_PRESENT_DATA
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 
 FUNCTIONS = {**TABLE, **FEATURES.jobs}
@@ -110,6 +112,23 @@ def test_nothing_is_rebuilt_once_too_much_is_set_aside(runner):
     runner.server.fails["check_set_aside"] = [NotBegun("3 data directories that diverged are kept already")]
     assert runner.outcome(Rebuild(source=SOURCE, own_wal=True, requested=True)).ok
     assert runner.server.calls == ["stop immediate", "replace", "start"]
+
+
+SMALL_DISK = ClonePlan(lack_of_space="the disk is small")
+
+
+@pytest.mark.parametrize(("plan", "own_wal", "permission", "calls"), [
+    (ClonePlan(refusal="it cannot fit"), False, FOR_PRESENT_DATA, []),
+    (SMALL_DISK, False, None, []),
+    (SMALL_DISK, True, None, []),
+    (SMALL_DISK, True, FOR_PRESENT_DATA, ["stop immediate", "delete first", "replace", "start"]),
+    (ClonePlan(), False, FOR_PRESENT_DATA, ["stop immediate", "replace", "start"]),
+    (ClonePlan(method_obstacle="in place"), True, None, ["stop immediate", "set_data_aside", "clone", "start"]),
+])  # fmt: skip
+def test_data_go_first_only_by_the_plan_and_with_a_permission(runner, plan, own_wal, permission, calls):
+    runner.server.clone_plan = plan
+    outcome = runner.outcome(Rebuild(source=SOURCE, own_wal=own_wal, permission=permission))
+    assert runner.server.calls == calls and outcome.not_begun == (not calls)
 
 
 def test_removing_data_names_the_rule_that_allows_it(runner: JobRunner) -> None:

@@ -10,6 +10,7 @@ import pytest
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.primitives.errors import ServerError
+from tests.permissions import FOR_PRESENT_DATA
 
 
 def test_a_write_replaces_the_file_and_its_mode(tmp_path: Path) -> None:
@@ -89,7 +90,7 @@ def data(tmp_path: Path) -> Path:
 
 
 def test_removal_takes_what_belongs_to_it_and_no_more(data: Path, caplog: pytest.LogCaptureFixture) -> None:
-    data_removal.remove(data, "empty.30: reinitialize was asked for")
+    data_removal.remove(data, "empty.30: reinitialize was asked for", FOR_PRESENT_DATA)
     assert (os.listdir(data), os.listdir(data.parent / "wal")) == ([".pg_wal"], [])
     assert os.listdir(data.parent / "space") == ["foreign"]
     assert "empty.30: reinitialize was asked for" in caplog.text
@@ -118,14 +119,14 @@ def test_setting_aside_takes_the_links_targets_along(data: Path) -> None:
 
 def test_a_copy_that_does_not_say_its_version_is_removed_where_that_is_clear(data: Path) -> None:
     (data / "PG_VERSION").unlink()
-    data_removal.remove(data, "it was cut short")
+    data_removal.remove(data, "it was cut short", FOR_PRESENT_DATA)
     assert os.listdir(data.parent / "space") == ["foreign"]
 
 
 def test_what_may_be_another_versions_stays(data: Path) -> None:
     (data / "PG_VERSION").unlink()
     (data.parent / "space" / "PG_13_1").mkdir()
-    data_removal.remove(data, "it was cut short")
+    data_removal.remove(data, "it was cut short", FOR_PRESENT_DATA)
     assert sorted(os.listdir(data.parent / "space")) == ["PG_13_1", "PG_15_202209061", "foreign"]
 
 

@@ -6,6 +6,7 @@ from pgctl.model.timeline import Parting
 from pgctl.postgresql.operations import remove_data
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.errors import ServerError
+from tests.permissions import FOR_PRESENT_DATA
 
 
 @pytest.fixture
@@ -52,5 +53,5 @@ def test_a_mark_without_a_timeline_counts(data):
 def test_the_mark_goes_with_the_data(data):
     """A file system may give the next pg_control the same number."""
     rewinding.mark(data, 3)
-    remove_data.remove(data, "a test")
+    remove_data.remove(data, "a test", FOR_PRESENT_DATA)
     assert list(data.parent.iterdir()) == [data]

@@ -7,6 +7,7 @@ import pytest
 from pgctl.postgresql.operations import remove_data, set_aside
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Wall
+from tests.permissions import FOR_PRESENT_DATA
 
 NOW = Wall(1797602700)  # 2026-12-18 14:05:00 UTC
 
@@ -75,5 +76,5 @@ def test_wal_without_its_data_is_kept(data):
 
 
 def test_another_versions_files_are_not_removed(data):
-    remove_data.remove(data, "an order")
+    remove_data.remove(data, "an order", FOR_PRESENT_DATA)
     assert os.listdir(data.parent / "space") == ["PG_13_1"]

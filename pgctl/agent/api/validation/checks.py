@@ -15,7 +15,7 @@ from pgctl.agent.api.validation.request import (
     flag,
 )
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.model import failsafe, hot_pages
+from pgctl.model import clone_plan, failsafe, hot_pages
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failsafe import Ping
 from pgctl.model.member import Role
@@ -41,11 +41,19 @@ def plain(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, None)
 
 
-def reinitialize(change: ChangeRequest) -> AcceptedCommand:
+def _reinitialize_flags(change: ChangeRequest) -> dict[str, bool]:
     body = body_of(change, required=False)
     dashed = {name.replace("-", "_"): value for name, value in body.items()}
     checked = {"force": flag(dashed, "force"), "from_leader": flag(dashed, "from_leader")}
-    checked |= {"accept_data_loss": True} if flag(dashed, "accept_data_loss") else {}
+    return checked | {name: True for name in ("accept_data_loss", "keep_data") if flag(dashed, name)}
+
+
+def reinitialize_check(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, _reinitialize_flags(change), clone_plan.ANSWER_WITHIN)
+
+
+def reinitialize(change: ChangeRequest) -> AcceptedCommand:
+    checked = _reinitialize_flags(change)
     cluster = cluster_of(change)
     if cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.left(change.now) > 0:  # the lease is newer
         raise Refused(503, "I am the leader, can not reinitialize")

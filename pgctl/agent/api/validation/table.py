@@ -19,7 +19,7 @@ ROUTES: Routes = {
     ("DELETE", schema.RESTART): Route(_OPERATE, checks.plain, "unschedule_restart"),
     ("POST", schema.STOP): Route(_OPERATE, checks.stop, "begin_long"),
     ("POST", schema.REINITIALIZE): Route(_OPERATE, checks.reinitialize, "reinitialize"),
-    ("POST", schema.REINITIALIZE_CHECK): Route(_OPERATE, checks.plain, "begin_long"),
+    ("POST", schema.REINITIALIZE_CHECK): Route(_OPERATE, checks.reinitialize_check, "begin_long"),
     ("POST", schema.SWITCHOVER): Route(_OPERATE, checks.switchover, "switchover"),
     ("POST", schema.FAILOVER): Route(_OPERATE, checks.switchover, "switchover"),
     ("DELETE", schema.SWITCHOVER): Route(_OPERATE, checks.plain, "unschedule_switchover"),

@@ -3,9 +3,10 @@
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Bootstrap, Clone, Rebuild, RecoverBackup, Rewind
+from pgctl.model import clone_plan
 from pgctl.model.member import State
 from pgctl.model.server_config import Replacement, ServerConfig, Upstream
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import NotBegun, ServerError
 
 
 def bootstrap(steps: Steps, job: Bootstrap) -> None:
@@ -19,13 +20,15 @@ def clone(steps: Steps, job: Clone) -> str:
 
 
 def rebuild(steps: Steps, job: Rebuild) -> str:
-    """Replaces the data with a clone. Changes nothing until the source has answered and the old data can be kept.
+    """Replaces the data with a clone. Changes nothing until the source has answered and the clone is planned.
 
     If the clone fails or its server does not start, the old data are put back, and the rules start the server again.
     """
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
-    keep = job.own_wal and server.check_set_aside(required=not job.requested)
+    can_set_aside = job.own_wal and server.check_set_aside(required=not job.requested)
+    data_go_first = _plan(steps, job, can_set_aside=can_set_aside)
+    keep = can_set_aside and not data_go_first
     if job.own_wal and not job.former and job.source is not None:
         steps.note_own_wal(job.source)
     steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
@@ -33,8 +36,21 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
     kept = server.set_data_aside(reason, required=not job.requested, former=job.former) if keep else ""
-    done = _clone(steps, job.source, job.conf, None if kept else Replacement(reason, job.wal_end, job.loss_accepted))
+    replacing = Replacement(reason, job.wal_end, job.loss_accepted, job.permission if data_go_first else None)
+    done = _clone(steps, job.source, job.conf, None if kept else replacing)
     return "; ".join(filter(None, (done, f"the {'former' if job.former else 'diverged'} data is in {kept}" if kept else "")))
+
+
+def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
+    """Returns whether the data must go before the clone. Raises NotBegun if they may not, or if the clone cannot fit."""
+    plan = steps.server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
+    if plan.refusal:
+        raise clone_plan.refused(plan.refusal)
+    obstacle = plan.lack_of_space if can_set_aside else plan.data_go_first
+    if obstacle and job.permission is None:
+        hint = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
+        raise NotBegun("the present data cannot be kept during a clone", detail=obstacle, hint=hint)
+    return obstacle is not None
 
 
 def rewind(steps: Steps, job: Rewind) -> str:

@@ -23,6 +23,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, set_aside
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import NotBegun, ServerError
+from tests.permissions import FOR_PRESENT_DATA
 
 TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
@@ -101,7 +102,7 @@ def restored(place: Path, command: str, size: int, space: Path | None = None) ->
     type(archive).command = command
     wanted = Restore(archive, Backup("monday", 0.0, 1, Lsn(1), size), TO, TimelineHistory(1), Checked(None, 1, 1), "cp")
     try:
-        recover.restore(replace(instance, options=options), wanted, "it is to be older")
+        recover.restore(replace(instance, options=options), wanted, "it is to be older", FOR_PRESENT_DATA)
     except ServerError as error:
         assert "monday" in str(error)
     assert not list(data.glob(".pgctl*"))
@@ -167,7 +168,7 @@ def test_what_cannot_be_removed_is_renamed_without_what_replaces_it(tmp_path: Pa
         raise PermissionError(13, "Permission denied", path) if Path(path).name == "old" else FileNotFoundError(path)
 
     monkeypatch.setattr(remove_data.os, "unlink", refuse)
-    remove_data.remove(data, "it is old", keep="new")
+    remove_data.remove(data, "it is old", FOR_PRESENT_DATA, keep="new")
     assert [path.name for path in data.iterdir()] == ["new"]
     assert [path.name for path in (tmp_path / "data.failed").iterdir()] == ["old"]
 
@@ -180,7 +181,12 @@ def test_the_reason_of_a_failed_restore_is_told_without_the_keys(tmp_path):
     instance.data_dir.mkdir()
     backup, scrubbed = Backup("monday", 0.0, 1, Lsn(1), 1), Repository("/r", "hush", {}).scrubbed
     with pytest.raises(ServerError, match="<redacted> forked"):
-        recover.restore(instance, Restore(source, backup, TO, TimelineHistory(1), Checked(None, 1, 1), "cp", scrubbed), "")
+        recover.restore(
+            instance,
+            Restore(source, backup, TO, TimelineHistory(1), Checked(None, 1, 1), "cp", scrubbed),
+            "",
+            FOR_PRESENT_DATA,
+        )
 
 
 @pytest.mark.parametrize(("expected", "said"), [(9, "3 MB of 9 MB restored"), (2, "3 MB restored"), (0, "3 MB restored")])

@@ -1,0 +1,26 @@
+"""`POST /reinitialize-check`: says what a reinitialization would do with this member's data, and changes nothing."""
+
+from dataclasses import replace
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.ha.actions import data
+from pgctl.ha.types.jobs import Owns
+from pgctl.ha.types.view import ReinitRequest, was_read
+from pgctl.postgresql import run
+from pgctl.primitives.errors import PgctlError
+
+
+def check(runner: LongCommands, command: Command) -> Document:
+    """Plans the job that the same body would start as a request to reinitialize. Raises PgctlError."""
+    from_leader = bool(command.body.get("from_leader"))
+    request = ReinitRequest(0, from_leader=from_leader, loss_accepted=bool(command.body.get("accept_data_loss")))
+    view = replace(runner.services.published_state.last_view, member_request=request)
+    if not was_read(view):
+        raise PgctlError("the DCS cannot be read, so the source of a clone is not known")
+    job = data.rebuild_job(view)
+    server = runner.server.for_job(run.ignore, runner.stopped)
+    plan = server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
+    # A job that `force` would cancel may have moved the data. The new job plans again when they are back.
+    in_flux = view.running is not None and view.running.owns is Owns.DATA
+    return {"data_go_first": plan.data_go_first, "refusal": None if in_flux else plan.refusal}

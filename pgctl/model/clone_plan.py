@@ -1,0 +1,94 @@
+"""Decides, before anything is moved, whether a clone fits, and whether the present data can be kept meanwhile. Pure."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pgctl.primitives.errors import NotBegun
+from pgctl.primitives.units import show_bytes
+
+HINT = "Free or add disk space on the member's host, or remove files that do not belong in the source's data directory."
+ANSWER_WITHIN = 600.0
+"""Seconds that a client waits for a plan. The job's own measurement ends only if it makes no progress."""
+_HEADROOM = 1.1
+"""Beside the present data, a clone is taken to need this many times its size: the source writes WAL meanwhile."""
+_RESERVED_SHARE = 0.05
+_MOST_RESERVED = 1024**3
+
+
+def reserve(total: int) -> int:
+    """Returns the bytes that a clone leaves free on a file system of this size, which etcd and logs may share."""
+    return min(_MOST_RESERVED, int(total * _RESERVED_SHARE))
+
+
+class Volume(NamedTuple):
+    """A file system that gets a part of the clone. `path` is one of the clone's directories there. Sizes are in bytes."""
+
+    path: str
+    free: int
+    total: int
+    present: int = 0
+    """What the removal of the present data would free."""
+    least: int = 0
+    most: int = 0
+    """The clone takes between `least` and `most`."""
+
+    @property
+    def usable(self) -> int:
+        return self.free - reserve(self.total)
+
+    def shortage(self, needed: float) -> str:
+        """Returns the figures that show why `needed` bytes do not fit."""
+        return (
+            f'the clone needs {show_bytes(int(needed))} in "{self.path}", where {show_bytes(self.free)} are free '
+            f"and {show_bytes(reserve(self.total))} must stay free"
+        )
+
+
+class ClonePlan(NamedTuple):
+    """Each field is a reason, or None if there is none."""
+
+    refusal: str | None = None
+    """Why the clone must not begin."""
+    lack_of_space: str | None = None
+    """Why it does not fit beside the present data."""
+    method_obstacle: str | None = None
+    """Why the replica method needs the place of the present data."""
+
+    @property
+    def data_go_first(self) -> str | None:
+        """Why the present data would have to be deleted before the clone."""
+        return self.method_obstacle or self.lack_of_space
+
+
+def plan(
+    volumes: Sequence[Volume], method_obstacle: str | None, *, unmeasured: str | None = None, loss_accepted: bool = False
+) -> ClonePlan:
+    """Returns the plan. Data go first only for a clone that is known to fit then, unless an operator accepts their loss.
+
+    `unmeasured` says why the size of the source is unknown. The size of the present data then serves as an estimate.
+    """
+    lack_of_space = None
+    for volume in volumes:
+        needed = _HEADROOM * (volume.present if unmeasured else volume.least)
+        if volume.present and needed > volume.usable:
+            lack_of_space = lack_of_space or volume.shortage(needed)
+    must_be_sure = bool(method_obstacle or lack_of_space) and not loss_accepted
+    refusal = why_too_large(volumes, at_worst=must_be_sure)
+    if refusal is None and must_be_sure and lack_of_space and unmeasured:
+        refusal = f"{lack_of_space}, and it is not known to fit without the present data either: {unmeasured}"
+    return ClonePlan(refusal, lack_of_space, method_obstacle)
+
+
+def why_too_large(volumes: Sequence[Volume], *, at_worst: bool = False) -> str | None:
+    """Returns why the clone does not fit even in the place of the present data, or None if it does."""
+    for volume in volumes:
+        needed = volume.most if at_worst else volume.least
+        if needed > volume.usable + volume.present:
+            gain = f"; deleting the present data would free only {show_bytes(volume.present)}" if volume.present else ""
+            return volume.shortage(needed) + gain
+    return None
+
+
+def refused(refusal: str) -> NotBegun:
+    """Returns the error for a clone that must not begin."""
+    return NotBegun("the clone cannot begin", detail=refusal, hint=HINT)

@@ -1,0 +1,125 @@
+"""Measures the file systems that a clone writes to, and ends the clone before one of them is full."""
+
+import os
+import re
+import shutil
+import stat
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.model import clone_plan
+from pgctl.model.clone_plan import Volume
+from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import show_bytes
+
+BLOCK = 512
+"""The unit of st_blocks."""
+_COMPRESSING = frozenset({"zfs", "btrfs", "bcachefs"})
+
+
+class Need(NamedTuple):
+    """A clone writes between `least` and `most` bytes to a directory, which need not exist yet."""
+
+    directory: Path
+    least: int = 0
+    most: int = 0
+
+
+def volumes(needs: Iterable[Need], present: Mapping[Path, list[Path]]) -> list[Volume]:
+    """Adds up the needs for each file system. `present` has the files to be replaced, by directory. Raises OSError."""
+    by_device: dict[int, list[Need]] = defaultdict(list)
+    for need in needs:
+        by_device[_device(need.directory)].append(need)
+    return [
+        _volume(shared, [path for directory, paths in present.items() if _device(directory) == device for path in paths])
+        for device, shared in by_device.items()
+    ]
+
+
+def _volume(needs: Sequence[Need], present: list[Path]) -> Volume:
+    directory = needs[0].directory
+    apparent = 0
+    allocated = 0
+    for status in file_statuses(present):
+        apparent += status.st_size
+        allocated += status.st_blocks * BLOCK
+    # Only the present data show how well a file system compresses. Without them the clone is tried, under its guard.
+    ratio = min(1.0, allocated / (apparent or 1)) if _may_compress(directory) else 1.0
+    least = int(ratio * sum(need.least for need in needs))
+    most = int(ratio * sum(need.most for need in needs))
+    total, _, free = shutil.disk_usage(_existing(directory))
+    return Volume(str(directory), free, total, allocated, least, most)
+
+
+def file_statuses(paths: Iterable[Path]) -> Iterator[os.stat_result]:
+    """Yields the status of each file at or below these paths. Follows no link, and skips what vanishes. Raises OSError."""
+    for path in paths:
+        with suppress(FileNotFoundError):
+            status = path.lstat()
+            if stat.S_ISDIR(status.st_mode):
+                yield from file_statuses(path.iterdir())
+            else:
+                yield status
+
+
+def _existing(directory: Path) -> Path:
+    return next(path for path in (directory, *directory.parents) if os.path.exists(path))
+
+
+def _device(directory: Path) -> int:
+    return _existing(directory).stat().st_dev
+
+
+def _may_compress(directory: Path) -> bool:
+    mounts = Path("/proc/self/mounts").read_text("utf-8", "surrogateescape")
+    return file_system_type(directory.resolve(), mounts) in _COMPRESSING
+
+
+def file_system_type(directory: Path, mounts: str) -> str | None:
+    """Returns the type of the file system that holds a directory. `mounts` has the format of fstab(5)."""
+    rows = (line.split(" ") for line in mounts.split("\n") if line)
+    types = {Path(row[1].replace("\\040", " ")): row[2] for row in rows}
+    return next((types[path] for path in (directory, *directory.parents) if path in types), None)
+
+
+def guarded(instance: Instance, targets: Sequence[Volume]) -> Instance:
+    """Returns an instance whose programs are ended, with a ServerError, when they reach the reserve of one of the volumes.
+
+    pg_basebackup is ended at once if it announces more than all of them can take.
+    """
+    # A method that overwrites data in place may begin with less than the reserve.
+    floors = {Path(volume.path): min(clone_plan.reserve(volume.total), volume.free // 2) for volume in targets}
+    usable = sum(max(0, volume.usable) for volume in targets)
+    size_decides = not any(map(_may_compress, floors))
+
+    def cancelled() -> bool:
+        if instance.cancelled():
+            return True
+        for directory, floor in floors.items():
+            with suppress(FileNotFoundError):  # a method may remove the directory, and make it again
+                if (free := shutil.disk_usage(_existing(directory)).free) < floor:
+                    raise _stopped(f'only {show_bytes(free)} were left in "{directory}"')
+        return False
+
+    def progress(line: str) -> None:
+        announced = re.match(r"\d+/(\d+) kB \(\d+%\), \d+/\d+ tablespace", line)
+        if announced and size_decides and (size := int(announced[1]) * 1024) > usable:
+            raise _stopped(f"it needs {show_bytes(size)}, and there is space for {show_bytes(usable)}")
+        instance.progress(line)
+
+    return replace(instance, cancelled=cancelled, progress=progress)
+
+
+def require(directory: Path, size: int) -> None:
+    """Raises ServerError unless `size` more bytes fit into a directory. Raises OSError."""
+    if reason := clone_plan.why_too_large(volumes([Need(directory, size, size)], {})):
+        raise _stopped(reason)
+
+
+def _stopped(detail: str) -> ServerError:
+    return ServerError("the clone was stopped before it filled the disk", detail=detail, hint=clone_plan.HINT)
