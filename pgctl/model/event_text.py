@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from pgctl.model import events, leader_change
 from pgctl.model.events import STOPS, Event, Journal, Refused
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import split_hint
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
 
@@ -73,6 +74,9 @@ WORDINGS: Mapping[str, Wording] = {
         ),
         by_rule={"lame.90 paused.15": "The switchover was cancelled so that no data would be lost. Reason: {why}."},
     ),
+    "cancelled": Wording(("{request} was cancelled by {ended_by}.", "{request} was cancelled.")),
+    "replaced": Wording(("{request} was replaced by a request from {ended_by}.", "{request} was replaced by a later one.")),
+    "dropped": Wording(("{request} was dropped, because {why}.", "{request} was dropped.")),
     "timeline": Wording(("{member} changed to a new timeline{number}, {why}.", "{member} changed to a new timeline.")),
     "start": Wording(
         ("The server on {member} was started.",),
@@ -196,10 +200,25 @@ def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
         "number": f" ({event.timeline})" if event.timeline else "",
         "why": event.why.removesuffix(".") or None,
         "restored_to": event.restored_to or None,
+        "request": _ended_request(event),
+        "ended_by": "the leader's agent as it shut down"
+        if event.ended_by == events.BY_AGENT_EXIT
+        else event.ended_by or None,
         "stop_reason": leader_change.stop_reason(event),
         "cause": _failover_cause(journal, event),
         "outage": "crashed" if event.crashed and not stopped_by_agent else "was down",
     }
+
+
+def _ended_request(event: Event) -> str:
+    """Returns the request that was not carried out, as the beginning of a sentence."""
+    if not event.request:  # the leader of an earlier release does not keep the field
+        return "A request"
+    due, _ = json_values.timestamp(event.scheduled_at)
+    when = f" at {show_moment(due)}" if due else ""
+    if event.request in events.LEADER_CHANGES:
+        return f"The request for a {event.request}{f' to {event.target}' if event.target else ''}{when}"
+    return f"The request to {event.request} {event.member}{when}"
 
 
 def _failover_cause(journal: Journal, event: Event) -> str | None:
@@ -216,6 +235,8 @@ def _has_fields(sentence: str, fields: Mapping[str, str | None]) -> bool:
 
 
 def _requester(event: Event) -> str | None:
+    if event.by and event.what in events.ENDED_REQUESTS:
+        return f"It had been made by {event.by}."
     if event.by == events.BY_AGENT_EXIT:
         return "The leader's agent requested this because it was shutting down."
     return f"Requested by {event.by}." if event.by else None

@@ -25,6 +25,8 @@ LEADER_CHANGES = frozenset({"recorded", "bootstrap", "switchover", "failover", "
 """Events that change the cluster's leader or timeline."""
 STOPS = frozenset({"demotion", "stop"})
 """Events in which an agent stops its server."""
+ENDED_REQUESTS = frozenset({"cancelled", "replaced", "dropped"})
+"""Events of requests that were accepted and not carried out."""
 MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
 """Events that are dropped first when the event history is full."""
 
@@ -87,6 +89,12 @@ class Event(NamedTuple):
     """The recovery target, if the promotion ends a point-in-time recovery."""
     crashed: bool = False
     """Of a start: the server had not been shut down cleanly."""
+    request: str = ""
+    """Of a request that was not carried out: the kind of event that it asked for."""
+    scheduled_at: str = ""
+    """When that request would have been due, if it was scheduled."""
+    ended_by: str = ""
+    """Who cancelled or replaced that request."""
 
 
 class Reported(NamedTuple):
@@ -156,7 +164,20 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     return event._replace(synchronous=document.get("synchronous") is True, crashed=document.get("crashed") is True)
 
 
-_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected", "cause", "restored_to")
+_SAME = (
+    "member",
+    "rule",
+    "by",
+    "why",
+    "failed",
+    "poolers",
+    "disconnected",
+    "cause",
+    "restored_to",
+    "request",
+    "scheduled_at",
+    "ended_by",
+)
 _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True))
 
 

@@ -138,7 +138,7 @@ def of_restart(
 
     With `moves` the leader hands over before its server is restarted.
     """
-    steps = [f"Each member will restart its server by itself{when}:"] if when else []
+    steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
     for member in members:
         if member.name in unready:

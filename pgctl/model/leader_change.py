@@ -2,13 +2,13 @@
 
 from datetime import UTC, datetime
 
-from pgctl.model.events import BY_AGENT_EXIT, LEADER_CHANGES, STOPS, Event, Journal, Refused
+from pgctl.model.events import BY_AGENT_EXIT, ENDED_REQUESTS, LEADER_CHANGES, STOPS, Event, Journal, Refused
 from pgctl.model.values.json_values import timestamp
 from pgctl.primitives.units import show_bytes, show_seconds
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 UNKNOWN = "unknown"
-_NO_CAUSE = frozenset({"gone", "joined"})
+_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined"}
 
 _STOP_REASONS = {
     "follow.10 restored.10 upgrade.10": "it accepted writes while another member was the leader",

@@ -129,6 +129,15 @@ class RejectedParameter(NamedTuple):
         return f"{self.used} is used instead" if self.used else "it is left out"
 
 
+class Stage(StrEnum):
+    """How far a member is in a restart that is scheduled for several members, which take turns."""
+
+    WAITING = "waiting"
+    CLAIMED = "claimed"
+    RESTARTING = "restarting"
+    FAILED = "failed"
+
+
 class ScheduledRestart(NamedTuple):
     """A restart that waits for its time; `schedule` is ISO 8601 with a zone."""
 
@@ -138,6 +147,11 @@ class ScheduledRestart(NamedTuple):
     postgres_version: str | None = None
     restart_pending: bool = False
     timeout: float | None = None
+    by: str = ""
+    stage: Stage | None = None
+    """None if this member restarts at that time whatever the others do."""
+    second_turn: bool = False
+    """It has restarted before the leader, and does so again for the leader's lowered limits."""
 
 
 class SettingsCopy(NamedTuple):

@@ -23,11 +23,21 @@ from pgctl.model.failover_request import FailoverRequest
 def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
     """Returns the open request if it is due, and its change of leader has not happened yet."""
     request = cluster.failover_request
-    if request is None or request.schedule_error or (request.scheduled_at is not None and request.scheduled_at > now):
+    if request is None or _is_for_later(request, now):
         return None
     leader = cluster.leader_name
     fulfilled = leader is not None and (request.candidate == leader or request.leader not in (None, leader))
     return None if fulfilled else request
+
+
+def outstanding(cluster: Cluster, now: datetime) -> FailoverRequest | None:
+    """Returns the open request if it is scheduled or under way. One that is fulfilled only waits to be removed."""
+    request = cluster.failover_request
+    return request if request is not None and _is_for_later(request, now) else under_way(cluster, now)
+
+
+def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
+    return bool(request.schedule_error) or (request.scheduled_at is not None and request.scheduled_at > now)
 
 
 def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:

@@ -1,16 +1,19 @@
 """Which pending restarts may be done, and in which order. The command line and the agents judge alike. Pure."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import FailedStart, Member, PendingParameter, State
+from pgctl.model.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State
 from pgctl.model.values import json_values
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.primitives.units import parse_int
+from pgctl.primitives.units import Wall, parse_int
 
 _FAILED = (State.START_FAILED, State.RESTART_FAILED)
 
+IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
+REPLAY_WITHIN = 30.0
+"""Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
 IN_THE_PAST = "Cannot schedule restart in the past"
 
 
@@ -96,6 +99,14 @@ def in_vain(changes: Iterable[PendingParameter]) -> bool:
     return {each.waits for each in changes} == {True}
 
 
+def has_to_replay(cluster: Cluster, name: str) -> bool:
+    """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
+    return bool(waiting(cluster.member(name))) and not shrinking(cluster.leader_member)
+
+
+# --- taking turns ---------------------------------------------------------------------------------------------------
+
+
 def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
     """The turns of the members: standbys by name, then the leader.
 
@@ -108,3 +119,50 @@ def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
         return (*standbys, *leader)
     early = [each for each in standbys if len(each.pending_restart_reason) > len(shrinking(each))]
     return (*early, *leader, *standbys)
+
+
+def restarting(cluster: Cluster) -> frozenset[str]:
+    """Returns the members whose servers restart, or are about to for a schedule."""
+    has_turn = (Stage.CLAIMED, Stage.RESTARTING)
+    return frozenset(each.name for each in cluster.members if each.state == State.RESTARTING or stage(each) in has_turn)
+
+
+def awaited(cluster: Cluster, restarted: Collection[str]) -> list[str]:
+    """Returns those of the members that were seen `restarting` whose restart has not ended. The next one waits for them."""
+    busy = restarting(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
+    return sorted(busy.intersection(restarted))
+
+
+def left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
+    """Returns a member that was seen `restarting`, and is now down or gone. Then no further server is restarted."""
+    running = (each.name for each in cluster.members if each.state == State.RUNNING)
+    return min(set(restarted).difference(running, awaited(cluster, restarted)), default=None)
+
+
+def stage(member: Member) -> Stage | None:
+    """Returns how far the member is in a scheduled restart of several members, if it has one."""
+    return member.scheduled_restart.stage if member.scheduled_restart else None
+
+
+def due_at(restart: ScheduledRestart) -> Wall:
+    """Returns when the restart is due. An invalid time counts as long ago."""
+    at, _ = json_values.timestamp(restart.schedule)
+    return Wall(at.timestamp() if at else 0.0)
+
+
+def taking_part(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
+    """Returns the members that take turns from the same time on as `restart`, and are not done yet."""
+    in_turn = (each for each in cluster.members if stage(each) is not None)
+    return [each for each in in_turn if each.scheduled_restart and due_at(each.scheduled_restart) == due_at(restart)]
+
+
+def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
+    """Returns the `order` of the turns that are left of the earliest scheduled restart of several members."""
+    schedules = {each.name: each.scheduled_restart for each in cluster.members if each.scheduled_restart and stage(each)}
+    if not schedules:
+        return ()
+    turns = [each.name for each in order(cluster, taking_part(cluster, min(schedules.values(), key=due_at)))]
+    for name, restart in schedules.items():
+        if restart.second_turn and turns.count(name) > 1:
+            turns.remove(name)
+    return tuple(turns)

@@ -55,6 +55,24 @@ EVENTS = (
     event("demotion", rule="lead.70", disconnected="the logical consumer of the slot feed"),
     *stops("demotion", "lead.20", "lead.07", "lead.15", "lead.25", "follow.10", "alien.05", "race.15", "race.17"),
     *stops("demotion", "lead.55", "upgrade.07", "lead.05", "job.52"),
+    event(
+        "cancelled",
+        request="restart",
+        scheduled_at="2030-02-03T03:00:00+00:00",
+        by=_ALICE,
+        ended_by="bob@db2 (from 192.0.2.2)",
+    ),
+    event(
+        "replaced",
+        request="switchover",
+        target="db2",
+        scheduled_at="2030-02-03T03:00:00+00:00",
+        by=_ALICE,
+        ended_by="root@db3 (from 192.0.2.3)",
+    ),
+    event(
+        "dropped", request="restart", scheduled_at="2030-02-03T03:00:00+00:00", by=_ALICE, why="the restart of db2 failed"
+    ),
     event("unfulfilled", target="db2", rule="lead.60", why="no candidate is eligible: db2 is unreachable", by=_ALICE),
     event(
         "unfulfilled",

@@ -84,6 +84,40 @@ def test_a_restart_for_later_looks_at_its_conditions_in_its_time(cluster: Cluste
     cluster.wait_healthy()
 
 
+def restart_all_later(cluster: Cluster, *parameters: str) -> None:
+    """Changes parameters, schedules the restart, and waits until no member has a schedule left."""
+
+    def members() -> list[dict[str, object]]:
+        ports = (cluster.plan.node(name).rest_port for name in cluster.names)
+        return [json.loads(urllib3.request("GET", f"http://127.0.0.1:{port}/patroni", timeout=5.0).data) for port in ports]
+
+    assert cluster.pgctl("edit-config", "--force", *(f"--pg={each}" for each in parameters)).returncode == 0
+    cluster.wait("restarts are pending", lambda: all(each.get("pending_restart") for each in members()))
+    assert cluster.pgctl("restart", "--pending", "--scheduled", "+5s", "--yes").returncode == 0
+    cluster.wait("the schedule has ended", lambda: not any("scheduled_restart" in each for each in members()))
+
+
+def members_with(cluster: Cluster, what: str) -> list[str]:
+    return [event["member"] for event in events(cluster) if event["what"] == what]
+
+
+def test_a_scheduled_restart_raises_one_limit_and_lowers_another_in_the_right_order(cluster: Cluster) -> None:
+    leader = cluster.wait_leader()
+    standbys = sorted(cluster.replicas())
+    restart_all_later(cluster, "max_locks_per_transaction=48", "max_prepared_transactions=7")
+    cluster.wait("all restarts are recorded", lambda: len(members_with(cluster, "restart")) >= 5)
+    assert members_with(cluster, "restart") == [*standbys, leader, *standbys]
+    assert {cluster.query(name, "SHOW max_locks_per_transaction")[0][0] for name in cluster.names} == {"48"}
+
+
+def test_a_scheduled_restart_stops_after_a_failure(cluster: Cluster) -> None:
+    spared = (cluster.wait_leader(), max(cluster.replicas()))
+    before = [cluster.query(name, STARTED) for name in spared]
+    restart_all_later(cluster, "huge_pages=on", "shared_memory_type=sysv")
+    assert [cluster.query(name, STARTED) for name in spared] == before
+    assert all(f"the restart of {min(cluster.replicas())} failed" in cluster.log(name) for name in spared)
+
+
 def test_the_leader_lock_moves_and_the_leader_s_server_restarts_as_a_standby(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
     before = cluster.query(leader, STARTED)

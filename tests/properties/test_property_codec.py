@@ -17,7 +17,7 @@ from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy
+from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy, Stage
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import merge
@@ -216,6 +216,9 @@ RESTARTS = st.builds(
     st.none() | TEXTS,
     st.booleans(),
     st.none() | st.floats(0, 1e6),
+    TEXTS,
+    st.none() | st.sampled_from(Stage),
+    st.booleans(),
 )
 TAGS = st.dictionaries(
     st.sampled_from(["nofailover", "failover_priority", "nosync", "sync_priority", "clonefrom", "zone"]),

@@ -22,6 +22,7 @@ from tests.sim.checks import (
     pause,
     recovery,
     requests,
+    restarts,
     slots,
     standby,
     status,
@@ -36,7 +37,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *lease.INVARIANTS, *data.INVARIANTS, *synchrony.INVARIANTS, *failsafe.INVARIANTS, *slots.INVARIANTS,
     *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
-    *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS,
+    *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
 )  # fmt: skip
 
 

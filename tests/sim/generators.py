@@ -36,12 +36,19 @@ class Act:
 
     @property
     def order(self) -> bool:
-        return self.kind in (*modes.ORDERS, *modes.TURNS, modes.UPGRADE, modes.UPGRADE_LIVE, modes.GO_BACK)
+        return self.kind in (
+            *modes.ORDERS,
+            *modes.TURNS,
+            modes.UPGRADE,
+            modes.UPGRADE_LIVE,
+            modes.GO_BACK,
+            modes.SCHEDULED_RESTART,
+        )
 
     @property
     def due_in(self) -> float:
         """Seconds from an order to the time that it is scheduled for."""
-        return self.number if self.kind == "scheduled switchover" else 0.0
+        return self.number if self.kind in ("scheduled switchover", modes.SCHEDULED_RESTART) else 0.0
 
     def __str__(self) -> str:
         extra = {"cut link": f" {self.other}", "cut way": f" {self.other}", "ttl": f" {self.number:g}"}.get(self.kind, "")

@@ -34,6 +34,8 @@ STALL_AT_JOB = "stall at job"
 SLOW_STORE, SLOW_CHECKPOINT = OF_DELAYS = ("slow store", "slow checkpoint")
 """Faults of the swarm that delay, and break nothing."""
 LOSE_WITNESS = "lose witness"
+SCHEDULED_RESTART = "scheduled restart"
+"""Of all members, which take turns."""
 REQUESTS = ("switchover", "switchover", "scheduled switchover", "failover", "restart", "reinitialize")
 """Orders that the swarm also draws several at a time."""
 WRITTEN_REQUEST = "written request"

@@ -15,6 +15,7 @@ from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Rebuild, Restart, Rewind, Stop
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.cluster import Revision
+from pgctl.model.member import Stage
 from pgctl.model.server import Phase
 from pgctl.primitives.errors import PgctlError
 from pgctl.upgrade.rules.jobs import FollowUpgrade
@@ -202,7 +203,9 @@ class Observer:
         if isinstance(job, Stop):
             self._request_revision = cluster.revision("failover") if cluster else 0
         world.tell(f"{name}: job {job.name} by {job.rule}")
-        world.note(JobStarted(world.now, name, type(job).__name__, job.rule, self._agent.settings.pause))
+        restart = self._agent.shown.host.scheduled_restart
+        scheduled = bool(job.request_id) and restart is not None and restart.stage is Stage.RESTARTING
+        world.note(JobStarted(world.now, name, type(job).__name__, job.rule, self._agent.settings.pause, scheduled))
 
     def watching(self, run: Callable[[Any, Job], str | None]) -> Callable[[Any, Job], str | None]:
         """The function of a job, whose end is noted."""

@@ -62,6 +62,7 @@ class Operator:
             "failover": lambda: self._ask_for(act, FailoverRequest(None, node.name)),
             "pause": lambda: self._pause(act.lasts),
             "restart": lambda: self._send(node, "POST", schema.RESTART, {}),
+            modes.SCHEDULED_RESTART: lambda: self._schedule_restart(act),
             "reinitialize": lambda: self._reinitialize(act, node),
             "stray slots": lambda: self._slots(node, (modes.KEPT, modes.STRAY)),
             "gone member": self._come_and_go,
@@ -96,6 +97,11 @@ class Operator:
 
         self._process.spawn(path, send)
         return True
+
+    def _schedule_restart(self, act: Act) -> bool:
+        body = {"schedule": self._wall(act.number).isoformat(), "in_turn": True}
+        sent = [self._send(node, "POST", schema.RESTART, body) for node in self._nodes.values()]
+        return any(sent)
 
     def _reinitialize(self, act: Act, node: Node) -> bool:
         body = {"force": act.number > 10, "accept_data_loss": act.number > 20}

@@ -81,6 +81,8 @@ class JobStarted:
     job: str
     rule: str
     paused: bool
+    scheduled: bool = False
+    """It is the member's turn in a scheduled restart."""
 
 
 @dataclass(frozen=True, slots=True)

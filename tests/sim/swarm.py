@@ -19,6 +19,7 @@ CHANCES = {Mode.FAILSAFE: 0.6, Mode.STRICT: 0.3, Mode.LOGICAL: 0.15}
 TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_priority", 2), ("noloadbalance", True))
 FIRST_WITH_SITES = 1000
 """Earlier seeds have no sites, because tests rely on what they play."""
+FIRST_WITH_RESTARTS = 2000
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True)
 
@@ -65,7 +66,19 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     """The plan of a seed in any mode."""
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
-    return in_sites(seed, draw(seed, more)) if mode is Mode.SWARM else generators.draw(seed, mode, more=more)
+    if mode is Mode.SWARM:
+        return with_scheduled_restart(seed, in_sites(seed, draw(seed, more)))
+    return generators.draw(seed, mode, more=more)
+
+
+def with_scheduled_restart(seed: int, plan: Plan) -> Plan:
+    """Every fourth history has a restart of all members, which becomes due at about the time of another act."""
+    if seed < FIRST_WITH_RESTARTS or seed % 4 != 3:
+        return plan
+    rng = random.Random(f"restart {seed}")
+    at = max(0.0, rng.choice(plan.acts).at - rng.uniform(2, 15))
+    acts = (*plan.acts, Act(at, modes.SCHEDULED_RESTART, LEADER, lasts=25.0, number=5.0))
+    return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 
 def in_sites(seed: int, plan: Plan) -> Plan:

@@ -58,6 +58,9 @@ OTHERS = {
         WritesEnded(6, "a", "stopped"),
         WritesBegan(9, "a", "started", ()),
     ),
+    "scheduled restarts take turns": record(
+        *A_LEADS, *(JobStarted(5, name, "Restart", "follow.30", False, scheduled=True) for name in "bc")
+    ),
     "a scheduled switchover is kept": record(*A_LEADS, RequestSet(3, 7, due=60), RequestSet(9, 0)),
     "the last copy of a commit is kept": record(*FAILOVER, LogDiscarded(7, "a", 1)),
     "a member in /sync keeps its data": in_mode(Mode.SYNCHRONOUS, *FAILOVER, DataGivenUp(7, "a", listed=True)),

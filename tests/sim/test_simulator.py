@@ -27,6 +27,7 @@ STRANDED = Plan(
 )
 """With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
 RARE = {
+    "scheduled restarts take turns": Plan(5.0, "", (Act(1.0, "scheduled restart", LEADER, 15.0, number=2.0),)),
     "a scheduled switchover is kept": Plan(5.0, "", (Act(1.0, "scheduled switchover", LEADER, number=5.0),)),
     "a synchronous standby takes over": Plan(9.0, "", (Act(10.0, "lose host", LEADER, 66.0),), Mode.SYNCHRONOUS),
     "failover goes as predicted": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),), asks_status=True),

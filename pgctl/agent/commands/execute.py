@@ -12,11 +12,14 @@ from datetime import UTC, datetime
 
 from pgctl.agent.commands import change_settings as settings_command
 from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
+from pgctl.agent.commands.ended_requests import EndedRequests
+from pgctl.agent.commands.restart_schedule import RestartSchedule
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.model import request_conflicts, sites
@@ -91,11 +94,15 @@ class CommandExecutor:
         self._deferred: ReinitRequest | None = None
         """A reinitialization that the gate holds back. Its client has been answered, and it has no deadline."""
         self._last_job: JobState | None = None
-        self.scheduled: ScheduledRestart | None = None
-        self._scheduled_by = ""
-        self._schedule_restored = False
+        self.ended = EndedRequests(self.name, self._clock)
+        self._schedule = RestartSchedule(self.ended)
+        self._scheduled_request_id = 0
         self.config_request: ConfigRequest | None = None
         """The settings that a command stored last."""
+
+    @property
+    def scheduled(self) -> ScheduledRestart | None:
+        return self._schedule.restart
 
     @property
     def waiting_for_members(self) -> bool:
@@ -107,10 +114,10 @@ class CommandExecutor:
         return frozenset(pending.forgets for pending in self._pending if pending.forgets)
 
     def wake_in(self) -> float | None:
-        """Seconds until this executor needs a cycle, for a scheduled restart or to forget a member; else None."""
-        if self.forgotten:
+        """Seconds until this executor needs a cycle, for a scheduled restart, an event or to forget a member; else None."""
+        if self.forgotten or self.ended.events:
             return _SEEN_AFTER
-        return None if self.scheduled is None else max(0.05, scheduled_restart.instant(self.scheduled) - self._clock.wall())
+        return self._schedule.wake_in(self._clock.wall())
 
     def execute(self, command: Command, view: View) -> None:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
@@ -196,8 +203,19 @@ class CommandExecutor:
             return Reply(202, "Switchover scheduled")
         return self.await_new_leader(command, request, cluster.leader_name)
 
-    def write_request(self, cluster: Cluster, request: FailoverRequest | None) -> Applied | Rejected:
-        return self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
+    def write_request(self, cluster: Cluster, request: FailoverRequest) -> Applied | Rejected:
+        """Stores a switchover or failover, and records the end of the one that it replaces."""
+        written = self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
+        earlier = request_conflicts.outstanding(cluster, datetime.fromtimestamp(self._clock.wall(), UTC))
+        if isinstance(written, Applied) and earlier is not None:
+            self.ended.add("replaced", earlier, ended_by=request.by)
+        return written
+
+    def _cancel_request(self, cluster: Cluster, command: Command) -> Applied | Rejected:
+        written = self.store.write_failover_request(None, expect=cluster.revision("failover"), budget=self.budget())
+        if isinstance(written, Applied) and cluster.failover_request is not None:
+            self.ended.add("cancelled", cluster.failover_request, ended_by=command.requested_by)
+        return written
 
     def await_new_leader(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
         """Answers the command when another member is the leader, or when the request is closed."""
@@ -212,7 +230,7 @@ class CommandExecutor:
         request = cluster.failover_request
         if request is None or not (request.scheduled_at or request.schedule_error):
             return Reply(404, "no switchover is scheduled")
-        written = self.write_request(cluster, None)
+        written = self._cancel_request(cluster, command)
         if isinstance(written, Rejected):
             return Reply(409, f"the switchover was changed meanwhile: {written.reason}")
         return Reply(200, "scheduled switchover deleted")
@@ -224,20 +242,20 @@ class CommandExecutor:
             return Reply(409, why)
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
-            self.write_request(cluster, None)
+            self._cancel_request(cluster, command)
         self._pending.append(PendingReply(command, lambda view: gone_member.forgotten(view, name), forgets=name))
         return None
 
     # --- restart and reinitialize -------------------------------------------------------------------------------------
 
     def restart(self, command: Command, view: View) -> Reply | None:
-        wanted = scheduled_restart.from_body(command.body, view)
+        wanted = scheduled_restart.from_body(command.body, view, command.requested_by)
         if (why := _only_subscribes(view)) is not None:
             return Reply(503, why)
         if wanted.schedule:
             if self.scheduled is not None:
                 return Reply(409, "Another restart is already scheduled")
-            self.scheduled, self._scheduled_by = wanted, command.requested_by
+            self._schedule.put(wanted)
             return Reply(202, "Restart scheduled")
         if (busy := self.busy(view) or self._needed_as_candidate(view)) is not None:
             return Reply(503, busy)
@@ -252,7 +270,9 @@ class CommandExecutor:
     def unschedule_restart(self, command: Command, view: View) -> Reply:
         if self.scheduled is None:
             return Reply(404, "no restarts are scheduled")
-        self.scheduled = None
+        if self._schedule.is_restarting:
+            return Reply(409, f"restart {ApiAnswer.BUSY}")
+        self._schedule.cancel(command.requested_by)
         return Reply(200, "scheduled restart deleted")
 
     def reinitialize(self, command: Command, view: View) -> Reply | None:
@@ -308,6 +328,8 @@ class CommandExecutor:
         return None
 
     def _give_request(self, request: MemberRequest, until: Instant) -> None:
+        if self.current_request is not None:
+            self.ended.add("replaced", self.current_request, ended_by=request.by)
         self.next_id += 1
         self.current_request, self._request_until = request, until
 
@@ -326,31 +348,30 @@ class CommandExecutor:
 
     def begin_scheduled(self, view: View) -> None:
         """Before a cycle: turns a scheduled restart that is due into a request, and drops one that is obsolete."""
-        self._restore_schedule(view)
-        if self.scheduled is None or self._waiting_request is not None:
-            return
-        turn = scheduled_restart.turn(self.scheduled, view, self._clock.wall())
-        if turn is scheduled_restart.Turn.WAITS:
-            return
-        if isinstance(turn, scheduled_restart.Dropped):
-            log.warning("the scheduled restart is dropped: %s", turn.why)
-        else:
-            until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
-            self._give_request(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)
-        self.scheduled = None
+        self._schedule.restore(view)
+        if self._waiting_request is None and (restart := self._schedule.due_alone(view, self._clock.wall())):
+            self._request_scheduled(restart, view)
 
-    def _restore_schedule(self, view: View) -> None:
-        """A new agent reads its schedule from its member key, so that a scheduled restart outlives an agent."""
-        if self._schedule_restored or view.cluster is None:
-            return
-        own, self._schedule_restored = view.cluster.member(self.name), True
-        if own is None or own.scheduled_restart is None or self.scheduled is not None:
-            return
-        self.scheduled = own.scheduled_restart
-        log.info("took over a scheduled restart from the previous agent: %s", self.scheduled.schedule)
+    def _request_scheduled(self, restart: ScheduledRestart, view: View) -> None:
+        within = scheduled_restart.STALE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
+        self._scheduled_request_id = self.next_id
+        self._give_request(RestartRequest(self.next_id, restart.timeout, by=restart.by), Instant(self._clock.now() + within))
+
+    def _take_turns(self, view: View, job: JobState | None) -> None:
+        """Goes on with a scheduled restart of several members. That needs the view of a cycle that has just ended."""
+        number = self._scheduled_request_id
+        is_requested = self.current_request is not None and self.current_request.id == number
+        if self._schedule.is_restarting and not is_requested:
+            if view.ended is not None and view.ended.job.request_id == number:
+                self._schedule.end_turn(succeeded=results.came_up(view.ended))
+            elif job is None or job.job.request_id != number:
+                self._schedule.end_turn(succeeded=False)
+        if restart := self._schedule.due_in_turn(view, busy=self.busy(view) is not None):
+            self._request_scheduled(restart, view)
 
     def answer_pending(self, view: View, decision: Decision, job: JobState | None) -> None:
         """After a cycle: answers the commands whose result is known. `job` is the job's state after that cycle."""
+        self.ended.clear()
         self._last_job = job
         self._close_reason = next(
             (each.reason for each in decision.effects if isinstance(each, CloseFailoverRequest)), self._close_reason
@@ -367,7 +388,10 @@ class CommandExecutor:
         begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
         expired = self._late() if self._waiting_request is not None else view.leads
         if begun or self._refusal is not None or expired:
+            if self.current_request is not None and not begun:
+                self.ended.add("dropped", self.current_request, why=self._refusal or "the member was in no state for it")
             self.current_request = None
+        self._take_turns(view, job)
 
 
 def _only_subscribes(view: View) -> str | None:

@@ -32,12 +32,17 @@ def result(view: View, closed: str, request: FailoverRequest, former: str | None
     return Reply(200, f'{past.capitalize()} over to "{leader}" instead of "{request.candidate}"')
 
 
+def came_up(job: JobState) -> bool:
+    """Whether a restart has ended with a server that runs as it is configured."""
+    fell_back = isinstance(job.job, Restart) and job.message not in ("", job.job.name)
+    return job.ok and not fell_back
+
+
 def restarted(job: JobState) -> Reply | None:
     """The answer to a request to restart, once its job has ended."""
     if not job.ended:
         return None
-    fell_back = isinstance(job.job, Restart) and job.message not in ("", job.job.name)
-    if job.ok and not fell_back:
+    if came_up(job):
         return Reply(200, "restarted successfully")
     return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 

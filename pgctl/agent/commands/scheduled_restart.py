@@ -4,19 +4,19 @@ A restart may require a role, a server version below a given one, or a pending r
 """
 
 from collections.abc import Mapping
-from datetime import datetime
 from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
 from pgctl.model import restarts
-from pgctl.model.member import ScheduledRestart
+from pgctl.model.member import ScheduledRestart, Stage
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Wall, version_number
 
 STALE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""
+_OBSOLETE = "the server was restarted meanwhile"
 
 
 class Turn(Enum):
@@ -28,11 +28,14 @@ class Dropped(NamedTuple):
     why: str
 
 
-def from_body(body: Mapping[str, object], view: View) -> ScheduledRestart:
+def from_body(body: Mapping[str, object], view: View, by: str) -> ScheduledRestart:
     """Reads the request's body. `schedule` is empty for an immediate restart."""
     postmaster = view.server.postmaster
     started, timeout = postmaster.start_time if postmaster else None, json_values.seconds(body.get("timeout"))
-    return json_values.record(ScheduledRestart, body, postmaster_start_time=started, timeout=timeout)
+    stage = Stage.WAITING if body.get("in_turn") else None
+    if stage is not None and body.get("restart_pending"):
+        started = None  # another restart may leave settings pending, and the leader must not get them first
+    return json_values.record(ScheduledRestart, body, postmaster_start_time=started, timeout=timeout, by=by, stage=stage)
 
 
 def unmet(restart: ScheduledRestart, view: View) -> str | None:
@@ -59,24 +62,23 @@ def blocker(restart: ScheduledRestart, view: View) -> str | None:
 
 
 def turn(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
-    """What becomes of a scheduled restart now. In maintenance mode it waits until it is too late."""
-    late = wall - instant(restart)
+    """What becomes of a scheduled restart of this member alone. In maintenance mode it waits until it is too late."""
+    late = wall - restarts.due_at(restart)
     if replaced(restart, view.server):
-        return Dropped("the server was restarted meanwhile")
+        return Dropped(_OBSOLETE)
     if late < 0:
         return Turn.WAITS
     if late > STALE * view.settings.loop_wait:
         return Dropped(f"it was missed by {late:.0f} s")
     if view.settings.pause:
         return Turn.WAITS
-    why = unmet(restart, view) or blocker(restart, view)
+    why = obstacle(restart, view)
     return Turn.DUE if why is None else Dropped(why)
 
 
-def instant(restart: ScheduledRestart) -> Wall:
-    """When it is due; an invalid time counts as long ago."""
-    at, _ = json_values.timestamp(restart.schedule)
-    return Wall(at.timestamp() if isinstance(at, datetime) else 0.0)
+def obstacle(restart: ScheduledRestart, view: View) -> str | None:
+    """Returns why a restart whose time has come is not done, or None."""
+    return _OBSOLETE if replaced(restart, view.server) else unmet(restart, view) or blocker(restart, view)
 
 
 def replaced(restart: ScheduledRestart, server: ServerState) -> bool:

@@ -9,16 +9,20 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.model import sync_eligibility
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Journal, Refused
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.health import is_streaming
+from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Instant, show_duration, version_number
 
+_SYNCHRONOUS_WITHIN = 20.0
+"""Seconds for a restarted standby to make progress. It reports that within a `loop_wait`, and the leader acts in another."""
 _JOURNAL_WITHIN = 5.0
 """Seconds for the new leader to record the write downtime."""
 
@@ -30,6 +34,7 @@ def restart(
 
     With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
     """
+    _await_synchronous_standby(context, scope, member, until)
     cluster = _await_other_switchover(context, scope, member, until)
     leader = cluster.leader_member
     if leader is None or leader.name != member.name:
@@ -76,6 +81,35 @@ def blocker(context: CommandContext, cluster: Cluster, statuses: Mapping[str, Pe
     except PgctlError as error:
         return error.with_hint
     return None
+
+
+def _await_synchronous_standby(context: CommandContext, scope: str, member: Member, until: Instant) -> None:
+    """Waits until a standby could take over from this member. One that has just restarted is not synchronous at first.
+
+    The wait goes on for as long as a standby receives WAL to catch up.
+    """
+
+    def ready(cluster: Cluster) -> bool:
+        standbys = _standbys(cluster)
+        if cluster.leader_name != member.name or not cluster.synchronous or cluster.settings.pause or not standbys:
+            return True
+        return any(is_streaming(each) and cluster.sync.is_standby(each.name) for each in standbys)
+
+    def positions(cluster: Cluster) -> list[Lsn | None]:
+        return [each.xlog_location for each in _standbys(cluster) if sync_eligibility.may_be_synchronous(each)]
+
+    cluster = context.read_cluster(scope)
+    while not ready(cluster) and context.clock.now() < until:
+        context.print_progress(member.name, "waiting until a standby is synchronous again")
+        before = positions(cluster)
+        cluster = context.read_until(scope, context.deadline(_SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait), ready)
+        if positions(cluster) == before:
+            return
+
+
+def _standbys(cluster: Cluster) -> list[Member]:
+    """Returns the standbys that may become the leader."""
+    return [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nofailover]
 
 
 def _await_other_switchover(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:

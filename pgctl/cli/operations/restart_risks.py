@@ -5,13 +5,12 @@ from contextlib import suppress
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.model import health, states, sync_eligibility
+from pgctl.model import health, restarts, states, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, show_list
 
-IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 _RECONNECT_WITHIN = 10.0
 """Seconds for a standby to stream again after a restart. It reports that within another `loop_wait`."""
 
@@ -28,7 +27,7 @@ def down_members(context: CommandContext, cluster: Cluster, *, patient: bool) ->
             cluster = context.read_until(cluster.scope, deadline, lambda now: not _not_streaming(now))
     down = {name: f"{name} is unreachable" for name in (*health.silent(cluster), *_lost_hosts(context, cluster))}
     for member in cluster.members:
-        if member.state != State.RUNNING and member.state not in IN_TRANSITION:
+        if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
             down[member.name] = f"{member.name} {states.predicate(member.state)}"
     return down | {name: f"{name} does not stream" for name in _not_streaming(cluster)}
 

@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
 from pgctl.model import addresses, events
 from pgctl.model.documents import tags
-from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy
+from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy, Stage
 from pgctl.model.server import UNANSWERED
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import json_values
@@ -138,7 +138,8 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
     if restart is None:
         return None
     always = ("schedule", "postmaster_start_time")
-    return {key: value for key, value in restart._asdict().items() if key in always or not (value is None or value is False)}
+    fields = restart._asdict() | {"by": restart.by or None, "stage": restart.stage and restart.stage.value}
+    return {key: value for key, value in fields.items() if key in always or not (value is None or value is False)}
 
 
 def _legacy(name: str, text: str) -> Member:
@@ -194,4 +195,7 @@ def _read_restart(value: object) -> ScheduledRestart | None:
         postgres_version=json_values.name(document.get("postgres_version")),
         restart_pending=json_values.flag(document.get("restart_pending")),
         timeout=json_values.seconds(document.get("timeout")),
+        by=json_values.text(document.get("by")) or "",
+        stage=next((stage for stage in Stage if stage == document.get("stage")), None),
+        second_turn=json_values.flag(document.get("second_turn")),
     )

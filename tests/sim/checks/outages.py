@@ -2,7 +2,7 @@
 
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen, watched
-from tests.sim.modes import EMPTIED, GO_BACK, UPGRADE_LIVE, Mode
+from tests.sim.modes import EMPTIED, GO_BACK, SCHEDULED_RESTART, UPGRADE_LIVE, Mode
 from tests.sim.record import ActBegan, FailsafeSet, JobStarted, Record, RequestSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import AgentBegan, HostLost, JobEnded
 
@@ -25,7 +25,7 @@ def not_stopped_in_vain(record: Record) -> Seen:
                 acts.append(event)
                 if now.holder in now.writable and not _reasons(record, acts, now.holder or "", event.at, named):
                     yield HELD
-            case JobStarted(member=member, job="Restart") if any(act.kind == "restart" for act in acts):
+            case JobStarted(member=member, job="Restart") if any(act.kind in ("restart", SCHEDULED_RESTART) for act in acts):
                 restarting.add(member)  # its checkpoint may take minutes
             case JobEnded(member=member) | AgentBegan(member=member):
                 restarting.discard(member)

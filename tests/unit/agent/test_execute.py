@@ -651,3 +651,22 @@ def test_each_order_of_the_table_is_carried_out_by_a_method() -> None:
         for order in ALL_ROUTES.values()
         if (name := order.act) and name not in FEATURES.commands and not callable(getattr(CommandExecutor, name))
     } == set()
+
+
+def test_a_request_that_is_not_carried_out_leaves_an_event(client: CommandClient) -> None:
+    later = datetime.fromtimestamp(client.clock.wall() + 5, UTC).isoformat()
+    client.write("leader", "a")
+    client.write("failover", json.dumps({"leader": "a", "member": "c", "scheduled_at": later, "by": "alice"}))
+    client.order("POST", "/switchover", {"leader": "a", "candidate": "b", "scheduled_at": later})
+    client.order("DELETE", "/switchover")
+    client.order("POST", "/restart", {"schedule": later})
+    client.order("DELETE", "/restart")
+    client.order("POST", "/restart", {"schedule": later, "restart_pending": True})
+    client.clock.time += 5
+    client.executor.begin_scheduled(view())
+    assert [(each.what, each.request, each.target, each.by) for each in client.executor.ended.events] == [
+        ("replaced", "switchover", "c", "alice"),
+        ("cancelled", "switchover", "b", ""),
+        ("cancelled", "restart", "", ""),
+        ("dropped", "restart", "", ""),
+    ]

@@ -9,7 +9,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.model.values.etcd_status import EtcdStatus
 from tests.unit.cli.fake_cluster import BUDGET
 from tests.unit.cli.recorded import silent
-from tests.unit.cli.test_cli_members import DONE, record_order
+from tests.unit.cli.test_cli_members import DONE, hand_over, record_order
 
 HUGE = {"huge_pages": {"old_value": "try", "new_value": "on"}}
 FAILED = {"failed_start": {"parameters": {"huge_pages": {"old_value": "", "new_value": "on"}}, "reason": "no memory"}}
@@ -192,3 +192,35 @@ def test_a_timeout_reaches_the_agent_in_a_form_that_it_reads(prod):
     record_order(prod)
     assert prod.run("restart", "b", "--timeout", "5m", "--force").exit_code == 0
     assert prod.agent("b").changes() == [("POST", "/restart", {"timeout": 300})]
+
+
+def test_members_are_scheduled_in_turn_and_one_that_cannot_is_named(prod):
+    for name in "ab":
+        prod.agent(name).answers["POST", "/restart"] = (202, "Restart scheduled")
+    prod.agent("c").answers["POST", "/restart"] = lambda body: (400, "Unknown filter") if "in_turn" in body else (202, "")
+    result = prod.run(*CRON, "--scheduled", "+1h")
+    assert result.exit_code == 0 and "c runs Patroni or an earlier pgctl" in result.stderr
+    assert [prod.agent(name).changes()[-1][2].get("in_turn") for name in "abc"] == [True, True, None]
+
+
+def test_a_direct_restart_waits_for_a_scheduled_turn_and_stops_if_that_member_is_lost(prod, while_waiting):
+    order = record_order(prod)
+    prod.member("b", scheduled_restart={"schedule": "2020-01-01T00:00:00+00:00", "stage": "claimed"})
+    while_waiting(lambda: prod.store.delete("members/b", budget=BUDGET))
+    result = prod.run("restart", "a", "--force")
+    assert (result.exit_code, order) == (1, []) and "b did not come up again" in result.stderr
+
+
+def test_the_switchover_waits_until_a_restarted_standby_is_synchronous(prod, while_waiting):
+    prod.put("config", {"synchronous_mode": True})
+    prod.put("sync", {"leader": "a"})
+    prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
+    while_waiting(lambda: prod.put("sync", {"leader": "a", "sync_standby": "b"}))
+    assert "restarted as a standby" in prod.run("restart", "a", "--switchover", "--force").stdout
+
+
+def test_cron_mails_that_it_replaces_a_scheduled_switchover(prod):
+    pend(prod, "a", HUGE)
+    prod.put("failover", {"leader": "a", "member": "c", "scheduled_at": "2099-01-01T00:00:00+00:00"})
+    prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
+    assert "replaces the switchover that is scheduled at 2099" in prod.run(*CRON, "--switchover").stderr

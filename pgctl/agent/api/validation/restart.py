@@ -27,6 +27,8 @@ def check(change: ChangeRequest) -> AcceptedCommand:
     checked = {name: _RESTART_FIELDS[name](value, change) for name, value in body.items() if _known_filter(name)}
     if "schedule" in checked:
         return accepted(change, checked)
+    if checked.get("in_turn"):
+        raise Refused(400, "in_turn needs a schedule")
     timeout = checked.get("timeout")
     start = timeout if isinstance(timeout, float) else settings.primary_start_timeout
     limit = holdups.longest_restart(settings, start)
@@ -83,4 +85,5 @@ _RESTART_FIELDS: Mapping[str, Callable[[object, ChangeRequest], object]] = {
     "postgres_version": _restart_version,
     "timeout": _restart_timeout,
     "restart_pending": _restart_pending,
+    "in_turn": lambda value, _: flag({"in_turn": value}, "in_turn"),
 }

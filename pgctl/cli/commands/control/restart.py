@@ -20,8 +20,9 @@ from pgctl.cli.output.formats import Format
 from pgctl.model import restarts
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import Forecast, of_restart
-from pgctl.model.member import Member, State
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.forecast import Forecast, cautions, of_restart
+from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Instant, Seconds, parse_duration, parse_seconds
 from pgctl.rest import schema
@@ -29,8 +30,6 @@ from pgctl.rest import schema
 _ASK_AGAIN = Seconds(0.3)
 """Time until a member that has just accepted another request reports in the DCS that it restarts."""
 _POLL_INTERVAL = 5.0
-_REPLAY_WITHIN = 30.0
-"""Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,10 +91,10 @@ def restart(
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
     down = {} if at else restart_risks.down_members(context, cluster, patient=for_cron and not sys.stdout.isatty())
     if dry_run:
-        context.warn(*restart_risks.warnings(cluster, members, down))
+        context.warn(*_warnings(cluster, members, wanted, down))
         return context.print_output(forecast.render(cluster.scope, _forecast(context, cluster, members, wanted, down)))
     if wanted.force or context.quiet:
-        context.warn(*restart_risks.warnings(cluster, members, down))
+        context.warn(*_warnings(cluster, members, wanted, down))
     else:
         _confirm(context, cluster, members, wanted, down)
     results = _restart(context, cluster, members, wanted)
@@ -154,6 +153,15 @@ def _check_no_failure(cluster: Cluster, members: Sequence[Member], options: Rest
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
+def _warnings(
+    cluster: Cluster, members: Sequence[Member], options: RestartOptions, down: Mapping[str, str]
+) -> tuple[str, ...]:
+    """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
+    moves = options.switchover and cluster.leader_member in members
+    replaced = cautions(cluster, FailoverRequest(cluster.leader_name)) if moves else ()
+    return (*restart_risks.warnings(cluster, members, down), *replaced)
+
+
 def _confirm(
     context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions, down: Mapping[str, str]
 ) -> None:
@@ -167,13 +175,13 @@ def _confirm(
     may_switch = standbys and not options.scheduled_at and not restarts.lowers(leader)
     if leader in members and may_switch and not options.switchover:
         lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
-    warnings = restart_risks.warnings(cluster, members, down)
+    warnings = _warnings(cluster, members, options, down)
     forecast.confirm(context, cluster, question(members, options, cluster.leader_name), *lines, warnings=warnings)
 
 
 def question(members: Sequence[Member], options: RestartOptions, leader: str | None = None) -> str:
     names = ", ".join(member.name for member in members)
-    order = " in this order" if len(members) > 1 and not options.scheduled_at else ""
+    order = " in this order" if len(members) > 1 else ""
     moves = options.switchover and leader in {member.name for member in members}
     handover = f"; {leader} switches over first" if moves else ""
     return f"Restart {names}{order}{_when(options)}{_conditions(options)}{handover}?"
@@ -232,15 +240,42 @@ def _restart(
         else:
             later = [each.name for each in members[place + 1 :]]
             member_operations.announce_restart(context, member.name, later)
-            if options.force and options.scheduled_at and member.scheduled_restart:
-                member_operations.call(context, member, "DELETE", schema.RESTART)
             turn = replace(options, pending=True, version=None) if member in members[:place] else options
-            result = _restart_in_turn(context, cluster.scope, member, turn, timeout, others, last=member.name not in later)
+            if options.scheduled_at:
+                result = _schedule(context, member, options, timeout, in_turn=len(members) > 1)
+            else:
+                result = _restart_in_turn(
+                    context, cluster.scope, member, turn, timeout, others, last=member.name not in later
+                )
             down = member.name if left_down(result) else None
         results.append(result)
         if not (options.force and options.pending and result.outcome not in SUCCESSFUL):
             context.print_message(member_operations.describe(result))
     return results
+
+
+def _schedule(
+    context: CommandContext, member: Member, options: RestartOptions, timeout: float, *, in_turn: bool
+) -> MemberResult:
+    """Schedules the restart of one member. With `in_turn` its agent waits for the members that go before it."""
+    assert options.scheduled_at is not None
+    if options.force and member.scheduled_restart:
+        member_operations.call(context, member, "DELETE", schema.RESTART)
+    body = request_body(options)
+    if in_turn:
+        result = explain_result(member_operations.restart(context, member, body | {"in_turn": True}, timeout), options)
+        if result.status != 400:  # which is the answer to an unknown field
+            sentence = (
+                f"The server on {member.name} will restart in its turn, from {times.to_text(options.scheduled_at)} on."
+            )
+            return result.worded(RequestOutcome.SCHEDULED, sentence)
+    result = explain_result(member_operations.restart(context, member, body, timeout), options)
+    if in_turn and result.outcome is RequestOutcome.SCHEDULED:
+        context.warn(
+            f"{member.name} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
+            f"Give it a time of its own: `pgctl restart {member.name} --force --scheduled TIME`."
+        )
+    return result
 
 
 def _restart_in_turn(
@@ -261,15 +296,14 @@ def _restart_in_turn(
     """
     until = context.clock.now() + timeout
     while True:
-        if not options.scheduled_at:
+        cluster, down = _await_others(context, scope, until, others)
+        if cluster is not None and down is None and restarts.has_to_replay(cluster, member.name):
+            _await_replay(context, cluster, member.name)
             cluster, down = _await_others(context, scope, until, others)
-            if cluster is not None and down is None and _has_to_replay(cluster, member.name):
-                _await_replay(context, cluster, member.name)
-                cluster, down = _await_others(context, scope, until, others)
-            if down is not None:
-                return MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up again")
-            if cluster is not None and options.pending and (left := _left_alone(cluster, member.name, options, last=last)):
-                return left
+        if down is not None:
+            return MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up again")
+        if cluster is not None and options.pending and (left := _left_alone(cluster, member.name, options, last=last)):
+            return left
         if options.switchover:
             moved = leader_restart.restart(
                 context, scope, member, Instant(until), pending=options.pending, version=options.version
@@ -298,16 +332,11 @@ def _left_alone(cluster: Cluster, name: str, options: RestartOptions, *, last: b
     return None
 
 
-def _has_to_replay(cluster: Cluster, name: str) -> bool:
-    """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
-    return bool(restarts.waiting(cluster.member(name))) and not restarts.shrinking(cluster.leader_member)
-
-
 def _await_replay(context: CommandContext, cluster: Cluster, name: str) -> None:
     context.print_progress(name, "waiting until it has replayed the leader's lowered limits")
-    deadline = Instant(context.clock.now() + _REPLAY_WITHIN + cluster.settings.loop_wait)
+    deadline = Instant(context.clock.now() + restarts.REPLAY_WITHIN + cluster.settings.loop_wait)
     with suppress(StoreUnreachable):
-        context.read_until(cluster.scope, deadline, lambda now: not _has_to_replay(now, name), _POLL_INTERVAL)
+        context.read_until(cluster.scope, deadline, lambda now: not restarts.has_to_replay(now, name), _POLL_INTERVAL)
 
 
 def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> tuple[Cluster | None, str | None]:
@@ -317,12 +346,11 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
             cluster = context.read_cluster(scope)
         except StoreUnreachable:
             return None, None
-        others |= {member.name for member in cluster.members if member.state == State.RESTARTING}
-        not_running = [member for member in cluster.members if member.name in others and member.state != State.RUNNING]
-        in_transition = [member.name for member in not_running if member.state in restart_risks.IN_TRANSITION]
+        others |= restarts.restarting(cluster)
+        in_transition = restarts.awaited(cluster, others)
         left = until - context.clock.now()
         if left <= 0 or not in_transition:
-            return cluster, not_running[0].name if not_running else None
+            return cluster, restarts.left_down(cluster, others) or next(iter(in_transition), None)
         for name in in_transition:
             context.print_progress(name, "waiting for the end of a restart that someone else has requested")
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))

@@ -1,0 +1,44 @@
+"""Makes the events of accepted requests that end without a job. A request that gets a job has that job's event."""
+
+from datetime import UTC, datetime
+from typing import Literal
+
+from pgctl.ha.reporting.own_events import LONGEST
+from pgctl.ha.types.view import MemberRequest
+from pgctl.model.events import Event
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import ScheduledRestart
+from pgctl.primitives.clock import Clock
+
+
+class EndedRequests:
+    """Holds the `events` until a cycle has taken them."""
+
+    def __init__(self, member: str, clock: Clock) -> None:
+        self._member = member
+        self._clock = clock
+        self.events: tuple[Event, ...] = ()
+
+    def add(
+        self,
+        what: Literal["cancelled", "replaced", "dropped"],
+        request: FailoverRequest | ScheduledRestart | MemberRequest,
+        *,
+        ended_by: str = "",
+        why: str = "",
+    ) -> None:
+        at = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="milliseconds")
+        event = Event(at, what, self._member, by=request.by, ended_by=ended_by, why=why[:LONGEST])
+        if isinstance(request, FailoverRequest):
+            kind = "switchover" if request.switchover else "failover"
+            due = request.scheduled_at.isoformat() if request.scheduled_at else ""
+            event = event._replace(request=kind, target=request.candidate or "", scheduled_at=due)
+        elif isinstance(request, ScheduledRestart):
+            event = event._replace(request="restart", scheduled_at=request.schedule)
+        else:
+            event = event._replace(request=request.fulfilled_by[0].event)
+        self.events += (event,)
+
+    def clear(self) -> None:
+        """Forgets the events, because a cycle that had them in its view has completed."""
+        self.events = ()

@@ -1,0 +1,108 @@
+"""Decides this member's next step in a restart that is scheduled for several members. Pure.
+
+No member directs the others, so the schedule survives a change of leader and the loss of any host. Each publishes its
+`Stage` in its key, and removes the schedule when it is done.
+
+Two members never restart at once. A member begins only after one reading of the DCS has shown its own claim and no other,
+and it keeps the claim until its restart has ended. Of two members, the one that claimed later would have read the other's
+claim. A claim can also vanish with its member's key. So each member remembers whose claims it has seen, and gives up if
+such a server is not running, or if it has been without the DCS for so long that it may have missed a claim.
+"""
+
+from typing import NamedTuple
+
+from pgctl.agent.commands import scheduled_restart
+from pgctl.agent.commands.scheduled_restart import Dropped
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model import holdups, restarts, states
+from pgctl.model.member import ScheduledRestart, Stage, State
+from pgctl.primitives.units import Instant, show_span
+
+
+class Waiting(NamedTuple):
+    """What this member has seen since the restart became due."""
+
+    read_at: Instant
+    progressed_at: Instant
+    """When `stages` last changed."""
+    stages: tuple[tuple[str, Stage | None], ...] = ()
+    restarted: frozenset[str] = frozenset()
+    """The other members that have claimed a turn or have restarted."""
+    longest_gap: float = 0.0
+    """The most seconds that have passed without a reading of the DCS."""
+
+
+def observe(restart: ScheduledRestart, view: View, last: Waiting | None) -> Waiting:
+    """Adds a view to what has been seen. An agent that started after the due time has seen nothing since then."""
+    due_at = Instant(view.now - (view.wall - restarts.due_at(restart)))
+    seen = last or Waiting(due_at, view.now)
+    seen = seen._replace(longest_gap=max(seen.longest_gap, view.now - seen.read_at))
+    if not was_read(view):
+        return seen
+    others = [member for member in view.cluster.members if member.name != view.me]
+    stages = tuple((member.name, restarts.stage(member)) for member in others)
+    return seen._replace(
+        read_at=view.now,
+        progressed_at=seen.progressed_at if stages == seen.stages else view.now,
+        stages=stages,
+        restarted=seen.restarted | (restarts.restarting(view.cluster) - {view.me}),
+    )
+
+
+def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bool) -> Stage | Dropped | None:
+    """Returns what follows for a member that waits or has claimed its turn, or None if this view does not tell.
+
+    `busy` says that the member has another job or request.
+    """
+    settings = view.settings
+    if seen.longest_gap > max(settings.ttl / 2, scheduled_restart.STALE * settings.loop_wait):
+        return Dropped(f"its agent did not read the DCS for {show_span(seen.longest_gap)}")
+    if not was_read(view):
+        return None
+    if (why := _reason_to_stop(restart, view, seen)) is not None:
+        return Dropped(why)
+    own = view.cluster.member(view.me)
+    if own is None or own.scheduled_restart != restart:
+        return None  # the other members cannot see the present stage yet
+    if busy or own.state in restarts.IN_TRANSITION or not _is_next(view, seen):
+        return Stage.WAITING
+    if restarts.awaited(view.cluster, seen.restarted):
+        return None
+    if own.state != State.RUNNING:
+        return Dropped(f"{view.me} {states.predicate(own.state)}")
+    if (why := scheduled_restart.obstacle(restart, view)) is not None:
+        return Dropped(why)
+    return Stage.RESTARTING if restart.stage is Stage.CLAIMED else Stage.CLAIMED
+
+
+def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: Waiting) -> str | None:
+    """Returns why no further member is to restart, or None."""
+    settings = view.settings
+    for member in restarts.taking_part(view.cluster, restart):
+        if restarts.stage(member) is Stage.FAILED:
+            return f"the restart of {member.name} failed"
+    if (down := restarts.left_down(view.cluster, seen.restarted)) is not None:
+        return f"{down} did not come up again"
+    if settings.pause:
+        return "maintenance mode is on"
+    waited = view.since(seen.progressed_at)
+    if waited > holdups.longest_restart(settings, restart.timeout or settings.primary_start_timeout):
+        return f"its turn did not come for {show_span(waited)}"
+    return None
+
+
+def _is_next(view: ReadView, seen: Waiting) -> bool:
+    """Whether the order has reached this member. While the leader changes, there is no order."""
+    cluster = view.cluster
+    if cluster.leader is None or failover_requests.due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
+        return False
+    may_wait = view.since(seen.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
+    return not (may_wait and restarts.has_to_replay(cluster, view.me))
+
+
+def failure_is_known(restart: ScheduledRestart, view: View) -> bool:
+    """Whether every other member has given up, so that this one need no longer publish its failure."""
+    if not was_read(view):
+        return False
+    return all(restarts.stage(member) is Stage.FAILED for member in restarts.taking_part(view.cluster, restart))

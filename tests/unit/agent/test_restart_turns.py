@@ -1,0 +1,58 @@
+"""One member's steps in a restart that is scheduled for several. `tests/sim/test_restarts.py` plays whole ones."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.agent.commands import restart_turns
+from pgctl.agent.commands.scheduled_restart import Dropped
+from pgctl.model import restarts
+from pgctl.model.cluster import Cluster, Leader, Revision
+from pgctl.model.member import Member, PendingParameter, Stage, State
+from tests.unit.agent.test_execute import planned, view
+
+WAITING, CLAIMED, RESTARTING, FAILED = Stage
+
+
+def member(name, stage, **fields):
+    return Member(name, state=State.RUNNING, scheduled_restart=planned(stage=stage, **fields))
+
+
+def cluster(*members):
+    return Cluster("prod", leader=Leader("z", Revision(1)), members=members)
+
+
+def step(stage, *members, late=0):
+    seen = view(cluster=cluster(*members))
+    seen = replace(seen, wall=seen.wall + late)
+    restart = planned(stage=stage)
+    return restart_turns.next_stage(restart, seen, restart_turns.observe(restart, seen, None), busy=False)
+
+
+@pytest.mark.parametrize(
+    ("stage", "published", "other", "expected"),
+    [
+        (WAITING, WAITING, member("b", WAITING), CLAIMED),
+        (CLAIMED, CLAIMED, member("b", WAITING), RESTARTING),
+        (CLAIMED, WAITING, member("b", WAITING), None),
+        (CLAIMED, CLAIMED, member("b", CLAIMED), None),
+        (CLAIMED, CLAIMED, Member("b", state=State.RESTARTING), None),
+        (CLAIMED, CLAIMED, member("0", CLAIMED), WAITING),
+        (WAITING, WAITING, member("b", WAITING, schedule="1971-01-01T00:00:00+00:00"), WAITING),
+        (WAITING, WAITING, member("0", WAITING, schedule="2099-01-01T00:00:00+00:00"), CLAIMED),
+        (WAITING, WAITING, member("b", FAILED), Dropped("the restart of b failed")),
+    ],
+)
+def test_a_member_begins_only_when_it_has_read_its_own_claim_and_no_other(stage, published, other, expected):
+    assert step(stage, member("a", published), other) == expected
+
+
+def test_a_member_that_may_have_missed_a_claim_gives_up():
+    assert step(WAITING, member("a", WAITING), late=60) == Dropped("its agent did not read the DCS for 60 s")
+
+
+def test_a_standby_has_at_most_one_turn_before_the_leader_lowers_a_limit():
+    changes = (PendingParameter("max_connections", "100", "90"), PendingParameter("huge_pages", "try", "off"))
+    members = (member("a", WAITING, second_turn=True), member("b", WAITING), member("z", WAITING))
+    pending = cluster(*(each._replace(pending_restart_reason=changes) for each in members))
+    assert restarts.scheduled_turns(pending) == ("b", "z", "a", "b")
