@@ -12,7 +12,7 @@ _ARCHIVE = {"archive_mode": "on", "archive_command": "/bin/true"}
 """Keeps nothing. A change of the mode needs a restart, and one of the command does not."""
 _OF_ONE_HOST = (
     r"(hba|ident|external_pid|config)_file|(data|stats_temp)_directory|listen_addresses|port|cluster_name"
-    r"|ssl(_(cert|key|ca|crl)_file)?|primary_.*|recovery_.*|synchronous_standby_names"
+    r"|ssl(_(cert|key|ca|crl)_file)?|primary_.*|recovery_(?!init_sync_method).*|synchronous_standby_names"
 )
 _SECRET = r"ssl_passphrase_command|.*\..*(pass|secret|key|token|conninfo).*"
 """Such parameters stay out of the DCS. Other hosts get them with their clone, in postgresql.base.conf."""
@@ -35,6 +35,14 @@ def adopted_parameters(own: Mapping[str, str], host: Host, scope: str) -> dict[s
             del kept[each.name]  # too low for a cluster
     archives = own.get("archive_mode") == "always" or parse_bool(own.get("archive_mode"))
     return ({} if parse_bool(own.get("logging_collector")) else _log(host, scope)) | kept | ({} if archives else _ARCHIVE)
+
+
+def crash_recovery(host: Host, major: int) -> dict[str, str]:
+    """Lets a crashed server flush its file systems as a whole, where it would otherwise fsync every file.
+
+    PostgreSQL can do that since version 14. Before Linux 5.8, syncfs hides the errors of writes.
+    """
+    return {"recovery_init_sync_method": "syncfs"} if major >= 14 and host.kernel >= (5, 8) else {}
 
 
 def _sizes(memory: int, space: int) -> dict[str, str]:

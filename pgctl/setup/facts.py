@@ -64,3 +64,5 @@ class Host(NamedTuple):
     has_log_directory: bool = False
     has_watchdog: bool = False
     red_hat: bool = False
+    kernel: tuple[int, ...] = ()
+    """The version of Linux, such as (6, 1)."""

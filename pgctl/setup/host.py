@@ -46,6 +46,7 @@ def read(layout: Layout) -> Host:
         has_log_directory=os.access(LOGS, os.W_OK),
         has_watchdog=os.path.exists("/dev/watchdog") and has_unit("pgctl-watchdog"),
         red_hat=distribution.is_red_hat(),
+        kernel=tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])),
     )
 
 

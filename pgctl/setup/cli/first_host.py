@@ -51,6 +51,7 @@ def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, re
         raise UsageError(f'--data-dir "{data_dir}" is not an absolute path', hint="Begin it with a /.")
     sized = defaults.parameters(here._replace(data_space=host.free_space(data_dir)), wanted.scope)
     member = Member(wanted.scope, name, address, wanted.port, data_dir, _bin_dir(here, wanted.version), store)
+    sized |= defaults.crash_recovery(here, machine.versioned_directories().get(member.bin_dir, 0))
     member = member._replace(parameters=tuple(sized.items()), synchronous=not wanted.asynchronous)
     if server is not None and wanted.adopt:
         if wanted.version is not None and member.bin_dir != server.bin_dir:

@@ -96,3 +96,8 @@ def test_an_application_reaches_its_database_from_its_networks_with_tls():
     assert gets_in(lines, "shop", "shop", "203.0.113.1") == []
     assert defaults.admitting(lines, "shop", ["198.51.100.0/24"]) == defaults.admitting(lines, "blog", []) == lines
     assert gets_in(defaults.admitting(["local all all peer"], "shop", []), "shop", "shop", "192.0.2.9") == [True]
+
+
+@pytest.mark.parametrize(("kernel", "major", "method"), [((6, 1), 14, "syncfs"), ((5, 4), 15, None), ((6, 1), 13, None)])
+def test_syncfs_is_used_where_it_exists_and_reports_errors(kernel, major, method):
+    assert defaults.crash_recovery(HOST._replace(kernel=kernel), major).get("recovery_init_sync_method") == method
