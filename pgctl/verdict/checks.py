@@ -157,6 +157,8 @@ CHECKS = (
           stored(cluster.alarms), _PROBLEM),
     Check("split-brain", _ERROR, "What clients write to one of them will be lost.", members.primaries, _PROBLEM),
     Check("leader", _ERROR, "Writes fail now, or may fail soon.", stored(cluster.leader), _PROBLEM),
+    Check("leader", _ERROR, "It cannot replace a synchronous standby, and without failsafe_mode it stops the primary.",
+          members.leader_partitioned, _RISK),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),

@@ -79,6 +79,22 @@ def primaries(reading: Reading) -> Iterator[Fact]:
         )
 
 
+def leader_partitioned(reading: Reading) -> Iterator[Fact]:
+    """Reports a leader that cannot read the DCS, although the caller can. Its key no longer shows its problems."""
+    cluster = reading.cluster
+    leader = reading.by_name.get(cluster.leader_name or "") if cluster is not None else None
+    if cluster is None or leader is None or not leader.primary:
+        return
+    read_has_failed = json_values.flag(leader.body.get("cluster_unlocked"))
+    if read_has_failed and leader.dcs_unseen_for > cluster.settings.loop_wait:
+        yield Fact(
+            f"the leader {leader.name} cannot reach the DCS",
+            f"its agent last read the DCS {show_seconds(leader.dcs_unseen_for)} ago",
+            f"check the network between {leader.name} and the servers of the DCS",
+            leader.name,
+        )
+
+
 def clocks(reading: Reading) -> Iterator[Fact]:
     """Reports clocks that differ from the median of all members and this host."""
     ahead = {"this host": 0.0}

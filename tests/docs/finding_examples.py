@@ -124,6 +124,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "store-alarm": (read(cluster(alarms=(etcd_messages._ALARMS["NOSPACE"],))),),
     "split-brain": (read(body={"db2": {"role": "primary"}}),),
     "leader": (
+        answering("db1", dcs_unseen_for=14.0, body={"cluster_unlocked": True}),
         read(cluster(leader=None, names=NAMES[1:], journal=Journal(reported=Reported("db1")))),
         read(member("db1", state="stopped"), body={"db1": {"state": "stopped"}}),
     ),

@@ -9,6 +9,8 @@ import pytest
 from tests.sim import swarm
 from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
+from tests.sim.modes import STALL
+from tests.sim.record_agents import StatusTaken
 from tests.sim.shrink import shorter
 
 SEEDS = int(os.environ.get("PGCTL_STATUS_SEEDS", "6"))
@@ -37,3 +39,11 @@ def test_what_the_verdict_predicts_comes_true(seed: int) -> None:
     outcome = run(seed, plan(seed))
     assert not outcome.violations, shorter(outcome)
     assert next(each for each in outcome.findings if each.invariant == PREDICTED).result.value == "yes"
+
+
+@pytest.mark.sim
+def test_a_leader_that_cannot_replace_its_stalled_standby_without_the_dcs_is_not_healthy():
+    acts = (Act(10, STALL, SYNCHRONOUS, 25), Act(11, "cut store", LEADER, 25))
+    outcome = run(1, replace(swarm.AS_SET_UP, ttl=30.0, probes=False, acts=acts, asks_status=True))
+    assert not outcome.violations, shorter(outcome)
+    assert any(each.level != "healthy" for each in outcome.record.events if isinstance(each, StatusTaken))
