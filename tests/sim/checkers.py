@@ -11,6 +11,7 @@ from enum import Enum
 from tests.sim.checks import (
     agents,
     bootstrap,
+    busy,
     choice,
     data,
     failsafe,
@@ -38,6 +39,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
     *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
+    *busy.INVARIANTS,
 )  # fmt: skip
 
 

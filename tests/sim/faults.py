@@ -13,7 +13,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, StartJob, WriteSync
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import agent, generators, modes, status_model, stored
+from tests.sim import agent, generators, modes, status_model, stored, workload_model
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
@@ -162,6 +162,9 @@ class Injector:
             modes.OPEN: lambda: self._open_transaction(node, lasts),
             modes.SLOW_STORE: self._each(lambda each: self._span(each, "slow_store", lasts, min(1.0, act.number / 15), 0.0)),
             modes.SLOW_CHECKPOINT: lambda: self._span(node, "slow_checkpoints", lasts, True, False),
+            modes.BATCH: lambda: workload_model.run_batch_job(self._world, self._leading().server, act.number, lasts),
+            modes.BACKLOG: lambda: workload_model.delay_replay(self._world, self._leading().server, act.number),
+            modes.DYING: lambda: self._span(node, "dies_in_cycle", 10.0, True, False),
             modes.LOSE_WITNESS: lambda: self._span(self._world, "witness_lost", lasts, True, False),
             modes.EMPTIED: self._empty_store,
             modes.SUSPECT: lambda: self._span(node, "suspects", lasts, True, False),

@@ -23,9 +23,9 @@ from pgctl.postgresql.server import transitions
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
 from pgctl.primitives.units import Instant
-from tests.sim import logical_model
+from tests.sim import logical_model, workload_model
 from tests.sim.postgres_model import Server, records, server_name
-from tests.sim.record_agents import Rewound, SlotChanged
+from tests.sim.record_agents import PromotionWaited, RewindLackedWal, Rewound, SlotChanged
 from tests.sim.scheduler import Event, sleep
 
 LOOK = 0.05
@@ -34,6 +34,8 @@ RELOAD = 0.2
 """The most seconds until a server has read its configuration, after it was told to."""
 REPLAY = 0.01
 """Seconds to replay a record."""
+SPREAD = 4
+"""A checkpoint that PostgreSQL begins by itself takes so many times as long as an immediate one."""
 UP = (Phase.PRIMARY, Phase.STANDBY)
 
 
@@ -54,6 +56,7 @@ class LocalServer:
         self._observer = observer
         self._answer = ServerState(Phase.DOWN)
         self._exit: Event | None = None
+        self._in_cycle = False
 
     def for_job(self, progress: object, cancelled: Callable[[], bool]) -> Self:
         own = copy(self)
@@ -63,7 +66,10 @@ class LocalServer:
     def configured(self) -> Self:
         return self
 
-    set_dynamic_section = end_orphans = wait_for_callback = close = insist = failed_start = staticmethod(nothing)
+    def set_dynamic_section(self, document: object) -> None:
+        self._in_cycle = True  # a cycle has read the DCS, and probes the server next
+
+    end_orphans = wait_for_callback = close = insist = failed_start = staticmethod(nothing)
     check_restart = keep_data = own_wal = staticmethod(nothing)
 
     # --- time and chance ------------------------------------------------------------------------------------------------
@@ -107,6 +113,11 @@ class LocalServer:
         self._step(budget)
         server = self.model
         state = server.look(self.world.replication.senders(server))
+        if self.node.dies_in_cycle and self._in_cycle:
+            self.node.dies_in_cycle = False
+            self.node.crash_server()
+            state = replace(state, senders=())
+        self._in_cycle = False
         self._exit = self.node.postmaster_exit if state.running else None
         if not server.refuses_login or state.phase not in UP:
             self._answer = state
@@ -219,7 +230,9 @@ class LocalServer:
 
     def checkpoint(self, *, deadline: Instant) -> bool:
         self.work(0.01, 0.2)
-        while self.node.slow_checkpoints and self.is_running() and not self.cancelled():
+        if self.model.dirty:
+            workload_model.force_checkpoint(self.world, self.model)
+        while (self.node.slow_checkpoints or self.model.checkpointing) and self.is_running() and not self.cancelled():
             if self.node.clock.now() >= deadline:
                 return False
             sleep(5 * LOOK)
@@ -284,7 +297,7 @@ class LocalServer:
         self.node.postmaster_began = self.node.clock.now()
         server.start(standby=conf.standby)
         number = server.starts
-        recovers_for = server.recovers_for or self._seldom(0.1, 0.8, 15.0)
+        recovers_for = server.recovers_for or server.dirty or self._seldom(0.1, 0.8, 15.0)
         self.world.at(recovers_for, lambda: server.come_up() if server.starts == number else None)
         self.await_start(deadline=deadline)
 
@@ -316,12 +329,17 @@ class LocalServer:
         self.work(0.0, 0.005)
         server = self.model
         number = server.promoted_in = server.starts
-        self.world.at(self._seldom(0.05, 0.3, 8.0) + server.unreplayed * REPLAY, lambda: self._promoted(number, timeline))
+        if server.backlog:
+            self.world.note(PromotionWaited(self.world.now, server.name, server.backlog))
+        replays_for = server.unreplayed * REPLAY + server.backlog
+        self.world.at(self._seldom(0.05, 0.3, 8.0) + replays_for, lambda: self._promoted(number, timeline))
         while server.phase is Phase.STANDBY and server.starts == number and self.node.clock.now() < deadline:
             sleep(LOOK)
         if server.phase is not Phase.PRIMARY:
             raise ServerError("the server was not promoted")
         on_open()
+        if server.dirty:
+            workload_model.force_checkpoint(self.world, server)
         return server.timeline
 
     def _promoted(self, number: int, timeline: int) -> None:
@@ -333,7 +351,7 @@ class LocalServer:
             while timeline in self.world.foreign_timelines:
                 timeline += 1
             server.promote(timeline)
-            self.world.at(self._seldom(0.1, 1.0, 8.0), lambda: self._first_checkpoint(number))
+            self.world.at(self._seldom(0.1, 1.0, 8.0) + SPREAD * server.dirty, lambda: self._first_checkpoint(number))
 
     def _first_checkpoint(self, number: int) -> None:
         """From then on pg_control carries the new timeline."""
@@ -441,6 +459,9 @@ class LocalServer:
         world = self.world
         world.note(Rewound(world.now, server.name, origin.name, not server.running, origin.writable, origin.checkpointed))
         self.require(Operation.REWIND)
+        if server.redo is not None and origin.recycled > server.redo:
+            world.note(RewindLackedWal(world.now, server.name))
+            raise ServerError("could not find previous WAL record")
         before_rewind = server.wal
         if not self.node.mutation.rewinds_nothing:
             self._copy(origin)

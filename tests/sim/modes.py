@@ -33,6 +33,10 @@ SUSPECT, STALL_AT_LOCK, STALL_AT_SYNC, ISOLATE = OF_PROBES = ("suspect", "stall 
 STALL_AT_JOB = "stall at job"
 SLOW_STORE, SLOW_CHECKPOINT = OF_DELAYS = ("slow store", "slow checkpoint")
 """Faults of the swarm that delay, and break nothing."""
+BATCH, BACKLOG = OF_BATCH = ("batch job", "replay backlog")
+"""They make checkpoints and crash recovery, or replay, take as many seconds as the act's number says (`workload_model`)."""
+DYING = "kill postmaster"
+"""Its walsenders end first, and the agent's session answers one more query."""
 LOSE_WITNESS = "lose witness"
 SCHEDULED_RESTART = "scheduled restart"
 """Of all members, which take turns."""
@@ -205,7 +209,7 @@ TABLE: Mapping[Mode, Row] = {
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
-    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, LOSE_WITNESS)),
+    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS)),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip

@@ -79,6 +79,8 @@ class Node:
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
         self.slow_checkpoints = self.suspects = False
+        self.dies_in_cycle = False
+        """Its postmaster is killed during the next query of a cycle."""
         self.stalls_at: dict[type, float] = {}
         """Seconds for which its loop stands still before the next request of that kind."""
         self._released: set[Revision] = set()
@@ -135,7 +137,7 @@ class Node:
                 return
             began = self.world.now
             server.begin_stop(how)
-            self.world.at(self.world.random.uniform(0.02, 0.3) + self.slow_stop, end)
+            self.world.at(self.world.random.uniform(0.02, 0.3) + self.slow_stop + server.dirty, end)
 
         def end() -> None:
             if server.starts != number or server.phase is not Phase.STOPPING:
@@ -166,7 +168,8 @@ class Node:
             return False
         server.start_over("started over")
         number = server.starts
-        self.world.at(self.world.random.uniform(0.05, 1.0), lambda: server.come_up() if server.starts == number else None)
+        recovers_for = self.world.random.uniform(0.05, 1.0) + server.dirty
+        self.world.at(recovers_for, lambda: server.come_up() if server.starts == number else None)
         return True
 
     def remove_by_order(self) -> None:

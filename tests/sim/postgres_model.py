@@ -39,6 +39,8 @@ RECORD = 0x100
 BASE = 0x1000000000
 PART = 24
 """Bytes of a record that are flushed while the rest is not: an open transaction has its WAL flushed by whole pages."""
+REPLAYED_A_SECOND = 0x40000
+"""Bytes of a batch job's WAL, which has little for each page that replay must read."""
 UNREPLAYED = 0x100000
 """Bytes by which replay is behind for each record that waits for it: what takes long to replay is large."""
 
@@ -145,6 +147,19 @@ class Server:
     slots: dict[str, int] = field(default_factory=dict)
     """Slot name → records that whoever streams through it has; nothing behind that is removed."""
 
+    dirty: float = 0.0
+    """Seconds that an immediate checkpoint, or crash recovery, would take."""
+    backlog: float = 0.0
+    """Seconds that it needs to replay what it has received."""
+    redo: int | None = None
+    """Records at its last checkpoint or restartpoint. None: those follow each other so closely that it does not matter."""
+    recycled: int = 0
+    """Records whose WAL it no longer has."""
+    checkpointing: bool = False
+    """An immediate checkpoint runs."""
+    waits: bool = False
+    """Its checkpointer has turned the waiting for standbys on."""
+
     logical: dict[str, int] = field(default_factory=dict)
     """The same of logical ones: what their consumers have."""
     published: bool = False
@@ -207,6 +222,10 @@ class Server:
         return 0 if self.replay_stands_at is None else max(0, self.flushed - self.replay_stands_at)
 
     @property
+    def last_redo(self) -> int:
+        return self.flushed if self.redo is None else self.redo
+
+    @property
     def running(self) -> bool:
         return self.phase in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING, Phase.STOPPING)
 
@@ -224,7 +243,7 @@ class Server:
             self.slots.pop(name, None)
             self.logical.pop(name, None)
         for want in plan.create:
-            self.slots.setdefault(want.name, self.flushed)
+            self.slots.setdefault(want.name, self.last_redo)
         for name, goal in plan.advance:
             self.slots[name] = max(self.slots[name], min(self.flushed, records(goal)))
 
@@ -264,6 +283,7 @@ class Server:
                                system_identifier=self.identifier, standby_signal=self.recovers)  # fmt: skip
         at, up, standby = position(self.flushed), self.phase in (Phase.PRIMARY, Phase.STANDBY), self.standby
         reached = self.end(len(self.wal) if standby and self.stalled else self.flushed)  # a standby tells what is written
+        to_replay = self.unreplayed * UNREPLAYED + int(self.backlog * REPLAYED_A_SECOND)
         return ServerState(
             self.phase,
             postmaster=Postmaster(1, self.born, f"start {self.born}") if self.running else None,
@@ -274,11 +294,12 @@ class Server:
             lsn=reached if up else None,
             receive_lsn=reached if standby else None,
             detached=standby and self.upstream is None and not self.streams,
-            replay_lsn=Lsn(at + self.boasts * RECORD - self.unreplayed * UNREPLAYED) if standby else None,
+            replay_lsn=Lsn(at + self.boasts * RECORD - to_replay) if standby else None,
             replication_state="streaming" if self.streams and standby else None,
             senders=senders,
             sync_names=self.names_text if up else "",
-            commits_wait=bool(self.waiting and self.names.names),
+            commits_wait=bool(self.waiting and self.waits),
+            checkpointer_idle=not self.checkpointing,
             slots=tuple(
                 Slot(name, "physical", name in {one.application_name for one in senders}, self.end(at))
                 for name, at in sorted(self.slots.items())
@@ -316,6 +337,7 @@ class Server:
         self.torn_at, self.busy = None, False
         self.starts += 1
         self.born = self.starts
+        self.checkpointing = False
         self.reload()
 
     def come_up(self) -> None:
@@ -360,6 +382,14 @@ class Server:
 
     def checkpoint(self) -> None:
         self.control_timeline, self.checkpoint_at = self.timeline, len(self.wal)
+        self.recycle()
+
+    def recycle(self) -> None:
+        """Ends a checkpoint. Only a batch job writes more WAL than wal_keep_size retains."""
+        if self.redo is not None:
+            self.recycled = min((self.flushed, *self.slots.values()))
+        self.redo = None
+        self.dirty = 0.0
 
     def crash(self, how: str = "crashed") -> None:
         if self.running:
@@ -375,6 +405,8 @@ class Server:
             self.phase, self.streams, self.flushed = Phase.STARTING, False, len(self.wal)
             self.torn_at, self.busy = None, False
             self.starts += 1
+            self.checkpointing = False
+            self.apply_names()
 
     def vanish(self) -> None:
         """With its host: whoever streamed believes in the session still."""
@@ -440,6 +472,7 @@ class Server:
         self.timeline, self.switches = other.timeline, list(other.switches)
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
         self.published = self.apart = self.unopened = self.restored = False
+        self.redo, self.recycled, self.dirty = None, 0, 0.0
         self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
@@ -503,3 +536,9 @@ class Server:
         if self.names_text != self.written_names:
             self.names_text, self.names = self.written_names, sync_names_model.parse(self.written_names)
             self.renamed(self)
+        self.apply_names()
+
+    def apply_names(self) -> None:
+        """Lets the checkpointer turn the waiting on or off, if it has the time."""
+        if not self.checkpointing:
+            self.waits = bool(self.names.names)

@@ -117,6 +117,32 @@ class Rewound:
 
 
 @dataclass(frozen=True, slots=True)
+class RewindLackedWal:
+    """A rewind failed, because its source had recycled the WAL since the last common checkpoint."""
+
+    at: float
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
+class WaitingDelayed:
+    """A checkpoint has ended that kept commits from waiting for the named standbys for so many seconds."""
+
+    at: float
+    member: str
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class PromotionWaited:
+    """A promotion began with so many seconds of WAL to replay."""
+
+    at: float
+    member: str
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
 class InitializeSet:
     """`initialize` is this now: None (absent), empty (somebody makes the cluster), or the identifier."""
 
@@ -262,6 +288,9 @@ AgentEvent = (
     | SyncWriteRefused
     | StatusWritten
     | Rewound
+    | RewindLackedWal
+    | WaitingDelayed
+    | PromotionWaited
     | InitializeSet
     | ConfigSet
     | PauseSeen

@@ -119,7 +119,7 @@ class Replication:
         begun = len(server.wal)
         self._next_record += ticks
         server.wal.extend(range(first, first + ticks))
-        if server.names.names or server.slow_disk:
+        if server.waits or server.slow_disk:
             server.waiting.extend((begun + n + 1, first + n, at + n * EVERY) for n in range(ticks))
             if not server.slow_disk:
                 server.flushed = len(server.wal)
@@ -164,8 +164,8 @@ class Replication:
     def _acknowledge(self, server: Server, at: float) -> None:
         """Clients of commits that are confirmed hear so, in order."""
         confirmed = server.flushed
-        if server.names.names:
-            confirmed = min(confirmed, server.names.confirmed(self._confirmations(server)))
+        if server.waits:
+            confirmed = min(confirmed, server.names.confirmed(self._confirmations(server))) if server.names.names else 0
         waiting = server.waiting
         while waiting and waiting[0][0] <= confirmed:
             self._world.record.acknowledged.append((at, waiting.pop(0)[1], server.name))
@@ -209,7 +209,7 @@ class Replication:
             return
         source = self._world.servers.get(upstream.name)
         if source is not None and source.serves and self._world.linked(server.name, source.name):
-            source.slots.setdefault(upstream.slot, source.flushed)
+            source.slots.setdefault(upstream.slot, source.last_redo)
 
     def drain(self, server: Server) -> None:
         """A clean stop: all of the log is flushed, here and by those who stream; nobody is told any more."""

@@ -18,7 +18,7 @@ REPLICATION = (Mode.SYNCHRONOUS, Mode.SYNCHRONOUS, Mode.QUORUM, Mode.QUORUM, Mod
 CHANCES = {Mode.FAILSAFE: 0.6, Mode.STRICT: 0.3, Mode.LOGICAL: 0.15}
 TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_priority", 2), ("noloadbalance", True))
 FIRST_WITH_SITES = 1000
-"""Earlier seeds have no sites, because tests rely on what they play."""
+"""Earlier seeds have neither sites nor batch jobs, because tests rely on what they play."""
 FIRST_WITH_RESTARTS = 2000
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True)
@@ -60,6 +60,13 @@ STORIES = (
     TWO_SWITCHOVERS,
     CANDIDATE_REBOOTS,
 )
+AFTER_BATCH = (
+    Act(20, "switchover", SYNCHRONOUS),
+    Act(20, "switchover", OTHER),
+    Act(20, "lose host", LEADER, 55),
+    Act(20, "kill backend", LEADER),
+    Act(20, modes.DYING, LEADER, 10),
+)
 
 
 def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
@@ -67,7 +74,7 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
     if mode is Mode.SWARM:
-        return with_scheduled_restart(seed, in_sites(seed, draw(seed, more)))
+        return with_scheduled_restart(seed, busy(seed, in_sites(seed, draw(seed, more))))
     return generators.draw(seed, mode, more=more)
 
 
@@ -79,6 +86,21 @@ def with_scheduled_restart(seed: int, plan: Plan) -> Plan:
     at = max(0.0, rng.choice(plan.acts).at - rng.uniform(2, 15))
     acts = (*plan.acts, Act(at, modes.SCHEDULED_RESTART, LEADER, lasts=25.0, number=5.0))
     return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
+
+
+def busy(seed: int, plan: Plan) -> Plan:
+    """One cluster in three has just run a batch job. In half of these only one thing befalls the leader afterwards."""
+    rng = random.Random(f"busy {seed}")
+    if seed < FIRST_WITH_SITES or rng.random() > 1 / 3:
+        return plan
+    acts = plan.acts
+    if rng.random() < 0.5:
+        acts = (rng.choice(AFTER_BATCH),)
+    at = rng.choice(acts).at
+    dirty = Act(max(0.0, at - rng.uniform(1, 12)), modes.BATCH, LEADER, 70, number=rng.uniform(0.5, 20))
+    backlog = Act(max(0.0, at - rng.uniform(0.1, 2)), modes.BACKLOG, LEADER, 15, number=rng.uniform(0.5, 15))
+    batch = rng.choice(((dirty,), (backlog,), (dirty, backlog)))
+    return replace(plan, acts=tuple(sorted((*batch, *acts), key=lambda act: act.at)))
 
 
 def in_sites(seed: int, plan: Plan) -> Plan:

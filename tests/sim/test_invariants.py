@@ -9,7 +9,7 @@ from pgctl.model.events import Journal
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
 from tests.sim.checkers import INVARIANTS, Result
-from tests.sim.modes import STALL, STRAY, Mode
+from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
     ActBegan,
     DataRemoved,
@@ -24,7 +24,17 @@ from tests.sim.record import (
     WritesBegan,
     WritesEnded,
 )
-from tests.sim.record_agents import DataGivenUp, LogDiscarded, SlotChanged, StatusTaken, TimelineTaken, UnexpectedError
+from tests.sim.record_agents import (
+    DataGivenUp,
+    LogDiscarded,
+    PromotionWaited,
+    RewindLackedWal,
+    SlotChanged,
+    StatusTaken,
+    TimelineTaken,
+    UnexpectedError,
+    WaitingDelayed,
+)
 from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, results
 
 
@@ -50,7 +60,11 @@ def counterexamples() -> dict[str, list[Record]]:
     return found
 
 
+AFTER_BATCH = (*FAILOVER, ActBegan(3, BATCH, "a", 70), ActBegan(4, "switchover", "b", 4))
 OTHERS = {
+    "no checkpoint delays synchronous commits": in_mode(Mode.SYNCHRONOUS, *AFTER_BATCH, WaitingDelayed(9, "b", 3.0)),
+    "a rewind finds its WAL": record(*AFTER_BATCH, RewindLackedWal(9, "a")),
+    "a switchover waits for replay": record(*AFTER_BATCH, PromotionWaited(5, "b", 2.0)),
     "clients commit again in time": record(*FAILOVER, Reachable(7, frozenset("b"), True, 9.0)),
     "no primary stopped for nothing": record(
         *A_LEADS,

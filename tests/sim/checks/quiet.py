@@ -11,7 +11,7 @@ PAINLESS = frozenset({"slow replay", "promotion hangs", "incomplete copies", "sl
 """Acts that leave every server and agent at work: no reason to stop a leader, or to take one that is less fit."""
 FAR = frozenset({"power cut", "incomplete copies", "odd setting",
                  "cut store from all", "elect store", "cut link", "cut way", "cut short", "ttl", "pause", "gone member",
-                 "end lease", "empty store", "slow store"})  # fmt: skip
+                 "end lease", "empty store", "slow store", "batch job", "replay backlog"})  # fmt: skip
 """Acts that touch others than the member they name."""
 
 

@@ -1,0 +1,56 @@
+"""Histories of a cluster whose checkpoints, replay and crash recovery take time. With seed 1 b is the first leader."""
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from tests.sim import swarm
+from tests.sim.checkers import Result
+from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act
+from tests.sim.history import run
+from tests.sim.modes import BACKLOG, BATCH, DYING, Mode
+from tests.sim.record import WritesBegan
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+DIRTY = Act(5, BATCH, LEADER, 70, number=15.0)
+
+
+def played(*acts, **settings):
+    outcome = run(1, replace(swarm.AS_SET_UP, acts=acts, probes=False, **settings))
+    assert not outcome.violations, shorter(outcome)
+    return outcome
+
+
+def held(outcome):
+    return {finding.invariant for finding in outcome.findings if finding.result is Result.YES}
+
+
+def openings(outcome):
+    return [event.how for event in outcome.record.events if isinstance(event, WritesBegan)]
+
+
+def longest_gap(outcome):
+    return max(later - earlier for earlier, later in pairwise(sorted(at for at, _, _ in outcome.record.acknowledged)))
+
+
+@pytest.mark.parametrize("members", [NAMES, NAMES[:2]])
+def test_a_new_primary_gets_its_synchronous_standby_before_its_checkpoint(members):
+    outcome = played(DIRTY, Act(8, "switchover", SYNCHRONOUS), members=members)
+    assert "no checkpoint delays synchronous commits" in held(outcome)
+
+
+@pytest.mark.parametrize("mode", [Mode.SYNCHRONOUS, Mode.ASYNCHRONOUS])
+def test_a_lost_primary_is_rewound_after_the_new_one_has_recycled_wal(mode):
+    assert "a rewind finds its WAL" in held(played(DIRTY, Act(20, "lose host", LEADER, 40), mode=mode))
+
+
+def test_a_candidate_replays_its_backlog_while_clients_write():
+    outcome = played(Act(5, BACKLOG, LEADER, 30, number=30.0), Act(6, "switchover", SYNCHRONOUS))
+    assert "a switchover waits for replay" in held(outcome)
+
+
+def test_the_last_answer_of_a_dying_primary_does_not_prevent_the_failover():
+    outcome = played(DIRTY, Act(8, DYING, LEADER), members=NAMES[:2])
+    assert openings(outcome) == ["made", "promoted"]
