@@ -52,6 +52,7 @@ from pgctl.ha.types.effects import (
     ReleaseLease,
     RemoveReplacedData,
     Request,
+    RequestCheckpoint,
     RunCallback,
     SetSlots,
     StartJob,
@@ -109,7 +110,7 @@ _REMOVAL = "the removal of replaced data"
 
 _LANES: Mapping[type[Request[Any]], str] = {
     KillServer: _KILL,  # it has a lane of its own, because the others may hang on the server's disk
-    **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
+    **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
     **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadLeaderSyncNames, ReadActivity), _QUESTIONS),
 }
 """This maps a request to its lane. A request that is not listed goes to the DCS."""
@@ -282,6 +283,8 @@ class Driver:
                 services.server.write_conf(conf, reload=True)
             case NudgeStandbys():
                 services.server.nudge_standbys(self._budget(1.0))
+            case RequestCheckpoint():
+                services.server.request_checkpoint(self._budget(2.0))
             case EndReplayBlockers():
                 for client in services.server.end_replay_blockers():
                     log.warning("disconnected %s: it held up replay, which the cluster's writes wait for", client)

@@ -15,6 +15,7 @@ from pgctl.ha.rules.job import INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync.evidence import SyncEvidence
+from pgctl.ha.sync.first_checkpoint import CheckpointRequest
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
     Answer,
@@ -22,6 +23,7 @@ from pgctl.ha.types.effects import (
     NudgeStandbys,
     PublishMember,
     Request,
+    RequestCheckpoint,
     SetSlots,
     StartJob,
     WriteConf,
@@ -101,6 +103,8 @@ def _remember_effects(memory: Memory, effects: tuple[Request[Answer], ...]) -> M
                 memory = memory._replace(published=member)
             case WriteFailsafe(members, revision):
                 memory = memory.put(Topology(members, written_upon=revision))
+            case RequestCheckpoint(timeline):
+                memory = memory.put(CheckpointRequest(timeline))
             case NudgeStandbys():
                 evidence = memory.of(SyncEvidence)
                 memory = memory.put(evidence._replace(nudges=evidence.nudges + 1))

@@ -212,6 +212,10 @@ class LocalServer:
     def nudge_standbys(self, budget: float) -> None:
         self._step(budget)
 
+    def request_checkpoint(self, budget: float) -> None:
+        if self.model.dirty:
+            workload_model.force_checkpoint(self.world, self.model)
+
     def run_callback(self, action: str, role: str) -> None:
         self._observer.told = "" if action == "on_stop" else role
 
@@ -338,8 +342,6 @@ class LocalServer:
         if server.phase is not Phase.PRIMARY:
             raise ServerError("the server was not promoted")
         on_open()
-        if server.dirty:
-            workload_model.force_checkpoint(self.world, server)
         return server.timeline
 
     def _promoted(self, number: int, timeline: int) -> None:

@@ -18,7 +18,7 @@ from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import candidates as sync_candidates
-from pgctl.ha.sync import next_step, slow
+from pgctl.ha.sync import first_checkpoint, next_step, slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import (
     Answer,
@@ -29,6 +29,7 @@ from pgctl.ha.types.effects import (
     PublishMember,
     RemoveReplacedData,
     Request,
+    RequestCheckpoint,
     SetSlots,
     WriteConf,
     WriteConfig,
@@ -111,9 +112,11 @@ def leading(view: ReadView) -> Plan:
         *replication_slots(view, leading=True),
         *history(view),
         *reported,
+        *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
     expects_standby = synchronous and sync_candidates.expected(view)
-    watch = synchronous and not (sync.pending or sync.awaits or expects_standby) and only_positions(effects)
+    is_unsettled = sync.pending or sync.awaits or expects_standby or first_checkpoint.is_outstanding(view)
+    watch = synchronous and not is_unsettled and only_positions(effects)
     wake_in = WATCH_EVERY if synchronous and not watch else None
     if sync.pending or expects_standby:
         wake_in = next_step.SOON if sync.pending else _WHILE_ALONE

@@ -94,9 +94,8 @@ def leader_upstream(view: ReadView) -> Upstream | None:
 def standby_conf(view: View) -> ServerConfig:
     """The desired configuration of a standby in this view."""
     upstream = None if view.host.tags.nostream else _upstream(view)
-    names = "" if view.settings.synchronous else None
     known = known_timelines(view)
-    conf = _conf(view, standby=True, upstream=upstream, sync_names=names)
+    conf = _conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
     conf = replace(conf, timelines=known, archive_line=known.line.timeline if known and view.host.tags.nostream else 0)
     leader = leader_upstream(view) if was_read(view) else None  # no slot is copied from one that may be deposed
     return _with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader)

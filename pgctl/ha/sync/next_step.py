@@ -178,6 +178,15 @@ def names_for(view: View, state: SyncState) -> str:
     return sync_names_text(view, sync_candidates.never_empty(names) if view.settings.synchronous_mode_strict else names)
 
 
+def names_of_standby(view: View) -> str | None:
+    """Returns the names for a server in recovery.
+
+    In strict mode a promotion waits until the checkpointer has turned the waiting on, which it cannot do during a busy
+    restartpoint. So there a standby always has it on.
+    """
+    return names_for(view, SyncState()) if view.settings.synchronous else None
+
+
 def names_at_start(view: View) -> str | None:
     """Returns the names for a server that is about to accept writes, which must enforce what `/sync` says.
 

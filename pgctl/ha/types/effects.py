@@ -285,6 +285,12 @@ class NudgeStandbys(Request[Answer]):
     """Writes a little WAL: commits that wait are checked again only when a standby answers."""
 
 
+class RequestCheckpoint(Request[Answer]):
+    """Asks the primary for its first checkpoint on this timeline, and does not wait for it."""
+
+    timeline: int | None
+
+
 class EndReplayBlockers(Request[Answer]):
     """Ends the sessions that this standby's replay waits for."""
 

@@ -5,9 +5,6 @@ has just reset its latch, and then sleeps for wal_retrieve_retry_interval (5 s).
 read its configuration. So SIGHUP is repeated until pg_control shows that recovery has ended. Source: PostgreSQL 15, pg_ctl.c
 (do_promote), xlogrecovery.c (WaitForWALToBecomeAvailable, StartupRereadConfig).
 
-pg_rewind cannot use this server before its first checkpoint on the new timeline, which PostgreSQL would spread over minutes.
-So an immediate checkpoint is requested, without waiting for it. The rewind role can request one only from version 15 on.
-
 With archiving, PostgreSQL renames the last segment of the previous timeline. If that timeline began in the same segment, a
 standby that lacks earlier WAL can no longer stream it. It gets that WAL from the archive once the segment is complete, so
 the segment is switched at once. Source: PostgreSQL 15, xlog.c (CleanupAfterArchiveRecovery), walsender.c
@@ -33,6 +30,7 @@ from pgctl.primitives.units import Instant, Seconds, parse_bool
 _NUDGE = Seconds(0.02)
 _HELD_UP = Seconds(0.2)
 """Seconds after which, and between which, `held_up` is called. Most promotions are over by then."""
+_CONNECT_WITHIN = 3.0
 _SIGNAL_FILE = "promote"
 
 
@@ -68,8 +66,9 @@ def promote(
     on_open()
     now = segments.newest_timeline(instance) or free
     archive_backlog.hold(instance, now)
-    with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
-        conn.begin("SELECT pg_switch_wal(); CHECKPOINT" if segments.timelines_within(instance, now) else "CHECKPOINT")
+    if segments.timelines_within(instance, now):
+        with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
+            conn.begin("SELECT pg_switch_wal()")
     return now
 
 

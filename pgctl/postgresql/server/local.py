@@ -245,6 +245,11 @@ class Server:
         """Makes standbys report their positions, so that PostgreSQL checks waiting commits again. Raises ServerError."""
         queries.nudge_standbys(self.configured(), self._instance.after(budget))
 
+    def request_checkpoint(self, budget: Seconds) -> None:
+        """Asks for an immediate checkpoint, and does not wait for it. Raises ServerError."""
+        with connection.local(self.configured(), "checkpoint", self._instance.after(budget)) as conn:
+            conn.begin("CHECKPOINT")
+
     def end_replay_blockers(self) -> tuple[str, ...]:
         """Ends the sessions that this standby's replay waits for, and names them. Raises ServerError."""
         deadline = self._instance.after(_ANSWER)

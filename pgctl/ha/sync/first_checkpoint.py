@@ -1,0 +1,54 @@
+"""Decides when a promoted server is asked for its first checkpoint on the new timeline. Pure.
+
+Before version 16, pg_rewind cannot use the server until then, and PostgreSQL would spread that checkpoint over minutes. But
+only the checkpointer turns on the waiting for standbys, and during an immediate checkpoint it does not read its
+configuration. The request also makes a running restartpoint immediate. So the synchronous standby comes first.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.sync.evidence import SyncEvidence
+from pgctl.ha.types.view import ReadView, View
+from pgctl.model import sync_eligibility
+from pgctl.model.member import State
+from pgctl.model.server import Phase
+
+STARTS_WITHIN = 2.0
+"""Seconds after a promotion in which the former primary begins to start as a standby, unless it needs a rewind."""
+CONNECTS_WITHIN = 30.0
+"""Seconds that a standby has to connect. It may have WAL to replay first, or may itself be waiting for a rewind."""
+_ALWAYS_LOOKS_BUSY_BEFORE = 140000
+"""Earlier versions do not show the pauses of a spread checkpoint, so only its end proves that commits wait."""
+
+
+class CheckpointRequest(NamedTuple):
+    """The first checkpoint was requested for this timeline."""
+
+    timeline: int | None = None
+
+
+def is_outstanding(view: View) -> bool:
+    """Returns whether this primary lacks its first checkpoint, and has not been asked for it."""
+    server = view.server
+    is_missing = server.phase is Phase.PRIMARY and server.checkpoint_timeline not in (None, server.timeline)
+    return is_missing and server.queried and view.recall(CheckpointRequest).timeline != server.timeline
+
+
+def is_due(view: ReadView) -> bool:
+    """Returns whether that checkpoint is to be requested now."""
+    return is_outstanding(view) and not _standby_comes_first(view)
+
+
+def _standby_comes_first(view: ReadView) -> bool:
+    evidence = view.recall(SyncEvidence)
+    commits_wait = bool(evidence.names) and (evidence.switched_on or evidence.wal_mark is not None)
+    if not view.settings.synchronous or commits_wait:
+        return False
+    is_unprovable = bool(evidence.names) and view.server.version < _ALWAYS_LOOKS_BUSY_BEFORE
+    standby_is_coming = any(
+        member.state in (State.RUNNING, State.STARTING) and sync_eligibility.may_be_synchronous(member)
+        for member in view.cluster.members
+        if member.name != view.me
+    )
+    patience = CONNECTS_WITHIN if standby_is_coming and not is_unprovable else STARTS_WITHIN
+    return view.since(evidence.role_since) < patience
