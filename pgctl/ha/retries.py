@@ -88,4 +88,5 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
 def _wait_after(view: View, job: Job, failures: int) -> float:
     """Seconds until the next attempt, twice as long each time."""
     longest = LONGEST_WAIT_OF_STANDBY if view.another_leads and isinstance(job, StartStandby) else LONGEST_WAIT
-    return float(min(longest, 0.25 * 2 ** min(failures, 8)))
+    unit = 1.0 if isinstance(job, Rewind) else 0.25  # its few attempts should outlast a passing cause
+    return float(min(longest, unit * 2 ** min(failures, 8)))

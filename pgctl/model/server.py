@@ -62,6 +62,7 @@ class ControlData:
     wal_log_hints: bool = False
     settings: tuple[tuple[str, str], ...] = ()
     """The parameters that must not be lower on a standby than on its primary, such as max_connections."""
+    redo_lsn: Lsn | None = None
 
     @property
     def cleanly_stopped(self) -> bool:
@@ -257,6 +258,8 @@ class ServerState:
     """Keys of the cluster's `postgresql` section for which the host's own file has another value."""
     checkpoint_timeline: int | None = None
     """Timeline of the last finished checkpoint: a fresh primary is usable as a rewind source once it equals `timeline`."""
+    redo_lsn: Lsn | None = None
+    """Where the last finished checkpoint or restartpoint began, and so where crash recovery would."""
     can_rewind: bool = False
     """use_pg_rewind, the program is there, and wal_log_hints or checksums are on."""
     standby_signal: bool = False

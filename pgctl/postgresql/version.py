@@ -10,6 +10,8 @@ OLDEST = 13
 NEWEST_KNOWN = 19
 
 SSLCRLDIR = 14
+REWIND_WITHOUT_CHECKPOINT = 16
+"""pg_rewind sees the timeline of a promoted server before its first checkpoint."""
 REWIND_CONFIG_FILE = 15  # pg_rewind --config-file
 SERVER_COMPRESSION = 15  # pg_basebackup --compress=server-...
 CHECKPOINT_ROLE = 15  # members of pg_checkpoint may run CHECKPOINT

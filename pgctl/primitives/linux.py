@@ -34,6 +34,15 @@ def memfd_create(name: str) -> int:
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
+def syncfs(directory: str) -> None:
+    """Flushes the whole file system that holds the directory. Raises OSError."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _call("syncfs", descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def allow_own_user() -> None:
     """Lets processes of the same user open /proc/PID/fd again, which a change of user forbids. Raises OSError."""
     _call("prctl", _PR_SET_DUMPABLE, 1, 0, 0, 0)

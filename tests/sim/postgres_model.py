@@ -291,6 +291,7 @@ class Server:
             system_identifier=self.identifier,
             timeline=self.timeline if up else None,
             checkpoint_timeline=self.control_timeline if up else None,
+            redo_lsn=position(self.last_redo) if up else None,
             lsn=reached if up else None,
             receive_lsn=reached if standby else None,
             detached=standby and self.upstream is None and not self.streams,

@@ -29,6 +29,8 @@ from pgctl.primitives.units import show_seconds
 MAX_REBUILDS = 3
 MAX_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
+REWIND_ATTEMPTS = 3
+"""A rewind must fail so many times in a row before a clone takes its place, which costs far more."""
 
 # --- details that explain why a fact does not hold --------------------------------------------------------------------
 
@@ -95,7 +97,7 @@ def _why_no_rewind(view: View) -> str | None:
         return outdated_dcs.describe(view)
     if superseded.keeps_own_wal(view):
         return "the data may have commits that the promoted partner never received, so it is set aside"
-    if retries.rewind_failures:
+    if retries.rewind_failures >= REWIND_ATTEMPTS and not rewind_due(view):
         return f"it failed: {_show_last_failure(view)}"
     if retries.rewinds >= MAX_REWINDS:
         return f"it succeeded {retries.rewinds} times, and the data has still diverged"

@@ -7,6 +7,9 @@ A physical slot retains WAL. PostgreSQL advances it only on the server from whic
 retain WAL until the disk is full, so the agent advances it to the member's known position. That comes from `/status`, or
 from the key of a cascading member. There the replayed position counts, because a crash may lose WAL that is only written.
 
+The leader's slot follows only as far as this standby's last restartpoint. After a failover the former leader is rewound to
+the last checkpoint that both share, and must replay all WAL from there. That checkpoint is no older than the restartpoint.
+
 An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for ever. If its member
 gets its WAL elsewhere, it is created again without one. Otherwise the WAL is still needed, and only the xmin is
 cleared.
@@ -153,8 +156,19 @@ def _goal(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
         return None
     if wanted_slots.ignored(view, slot) or _expected_active(view, slot.name, leading=leading):
         return None
+    if leading and slot.name in wanted_slots.of_members(view) and slot.name not in wanted_slots.owners(view):
+        return None  # `/status` may still have the position of the former leader, which is too far for its rewind
     goal = min(known_position(view, slot.name), own_position(view))
+    if slot.name == slot_name(view.cluster.leader_name or ""):
+        goal = min(goal, _kept_for_rewind(view, slot.restart_lsn))
     return goal if goal > slot.restart_lsn else None
+
+
+def _kept_for_rewind(view: View, kept_from: Lsn) -> Lsn:
+    """Returns from where this standby keeps WAL for a rewind of the leader. It keeps no more than there is free space."""
+    server = view.server
+    fits = server.disk is None or own_position(view) - kept_from <= server.disk.wal_free
+    return server.redo_lsn if server.redo_lsn and fits else own_position(view)
 
 
 def known_position(view: ReadView, name: str) -> Lsn:

@@ -1,8 +1,9 @@
 """Brings a diverged data directory back to the fork point with another server, by pg_rewind.
 
-pg_rewind runs crash recovery on its target in single-user mode, which refuses standby.signal. So that file is removed first.
-It is always put back, also after a failure, so that nothing starts these data as a primary. Source: PostgreSQL 15,
-pg_rewind.
+pg_rewind needs a target that was shut down cleanly, and reads its WAL back to the last checkpoint before the fork. Its own
+crash recovery would recycle that WAL, so the recovery is done here. It runs in single-user mode, which refuses
+standby.signal. That file is always put back, also after a failure, so that nothing starts these data as a primary.
+Source: PostgreSQL 15, pg_rewind.
 """
 
 import logging
@@ -20,11 +21,12 @@ from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import login
+from pgctl.postgresql.operations import login, rewind_source
 from pgctl.postgresql.process import fallback, permissions, rewinding
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.sql import connection, queries, roles
+from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, waldump
+from pgctl.primitives import linux
 from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
@@ -34,6 +36,9 @@ _OURS = frozenset({
     "no-ensure-shutdown", "write-recovery-conf",
 })  # fmt: skip
 _PREPARE = 15.0
+_KEEP_ALL_WAL = "--wal_keep_size=2097151MB"
+"""The highest value that every platform accepts."""
+_MISSING_SEGMENT = r'could not (?:open|restore) file "[^"]*?([0-9A-F]{24})"'
 
 _CAUSES = (
     (r"could not find previous WAL record|could not open file .*pg_wal|could not restore file",
@@ -51,21 +56,6 @@ _OF_SOURCE = (
 """pg_rewind's messages about its session with the source; the last are those of libpq 13. Source: libpq_source.c."""
 
 
-def prepare_source(instance: Instance, source: Upstream) -> int:
-    """The source's timeline. Makes it write a checkpoint if its last one is from before its promotion. Raises NotBegun.
-
-    It also checks the rewind role's privileges, as pg_rewind's own message about them may be in any language.
-    """
-    deadline = instance.after(_PREPARE)
-    try:
-        with connection.remote(instance, source, connection.rewind_role(instance), deadline) as conn:
-            roles.check_rewind(conn, deadline)
-            return queries.checkpoint_of_source(conn, instance.clock, deadline)
-    except ServerError as error:
-        detail, hint = str(error), error.hint or "Check postgresql.authentication.rewind, and pg_hba on the source."
-        raise NotBegun(f'"{source.name}" cannot be the source of a rewind now', detail=detail, hint=hint) from error
-
-
 def hint_for(text: str) -> str:
     """The hint for an error message of pg_rewind or the server; empty if there is none."""
     return next((hint for pattern, hint in _CAUSES if re.search(pattern, text)), "")
@@ -74,15 +64,16 @@ def hint_for(text: str) -> str:
 def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig, control: ControlData | None) -> None:
     """See `Server.rewind`; `timeline` is the source's, `control` the present pg_control. Raises ServerError."""
     postmasters.end_orphans(instance)
+    postmasters.remove_empty_locks(instance)
     permissions.restrict(instance)
     archive.archive_ready_segments(instance)
     config_files.signals(instance, standby=False)
     try:
         with _own_log_kept(instance):
-            # After a crash pg_rewind runs such a server itself, but with changed parameters that may keep it from starting.
-            former = fallback.former_values(instance)
-            if control is not None and (_goes_further(instance, control) if control.cleanly_stopped else former):
-                _finish_recovery(instance, former)
+            if control is not None and (not control.cleanly_stopped or _goes_further(instance, control)):
+                _finish_recovery(instance)
+            # The leader of a synchronous cluster chooses the moment itself (`ha.sync.first_checkpoint`).
+            rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
             _run(instance, source, timeline, conf)
     finally:
         config_files.signals(instance, standby=True)
@@ -111,13 +102,14 @@ def _goes_further(instance: Instance, control: ControlData) -> bool:
     return end is not None and end.lsn > (control.minimum_recovery_lsn or 0)
 
 
-def _finish_recovery(instance: Instance, arguments: list[str]) -> None:
+def _finish_recovery(instance: Instance) -> None:
     """Lets a single-user server replay the rest of the WAL, and write a checkpoint on the data's present timeline.
 
     pg_rewind compares the timelines of the last checkpoints, and no WAL beyond them. If a server was promoted and stopped
     before its first checkpoint, pg_rewind would find nothing to do, again and again.
     """
-    log.info("the WAL continues beyond the last checkpoint: writing a new checkpoint, so that pg_rewind sees all of it")
+    instance.progress("replaying the WAL since the last checkpoint")
+    arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]  # a changed parameter may keep it from starting
     words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
     variables = postmasters.stale_lock_environment(instance, ())
     done = instance.run([*words, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
@@ -155,16 +147,33 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
         # The source would take longer to compile pg_rewind's query for its files than to run it.
         environment |= {"PGOPTIONS": f"-c jit=off {own_sessions.options(files.known_major(instance.data_dir))}"}
         environment |= postmasters.stale_lock_environment(instance, ())
-        done = instance.run(
-            command(instance, source, conf), None, variables=environment, on_line=on_line, cancelled=instance.cancelled
-        )
+        words = command(instance, source, conf)
+        while True:
+            done = instance.run(words, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
+            missing = None if done.ok or changed else re.search(_MISSING_SEGMENT, done.tail)
+            if missing is None or not rewind_source.fetch_wal(instance, source, missing[1]):
+                break
     if not done.ok and not changed and re.search(_OF_SOURCE, done.tail) and "No such file" not in done.tail:
         # That says nothing of these data, and a clone needs the same source.
         raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.tail, hint=hint_for(done.tail))
     if not done.ok:
         raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.tail, hint=hint_for(done.tail))
+    if _syncs_file_systems(instance):
+        _sync_file_systems(instance)
     if changed:
         rewinding.unmark(instance.data_dir)
+
+
+def _syncs_file_systems(instance: Instance) -> bool:
+    """Returns whether the server uses syncfs after a crash. Then a rewind does too, instead of an fsync of every file."""
+    return str(instance.options.parameters.get("recovery_init_sync_method")).lower() == "syncfs"
+
+
+def _sync_file_systems(instance: Instance) -> None:
+    """Makes the data directory, its WAL and its tablespaces durable. Raises ServerError."""
+    for directory in (instance.data_dir, instance.wal_dir, *instance.data_dir.glob("pg_tblspc/*")):
+        with files.writing(directory):
+            linux.syncfs(str(directory))
 
 
 def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[str]:
@@ -180,6 +189,8 @@ def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[st
         words.append(f"--config-file={paths.main(instance)}")
     if config_text.recovery_settings(instance, conf, major).get("restore_command") and (inside or named):
         words.append("--restore-target-wal")
+    if _syncs_file_systems(instance):
+        words.append("--no-sync")
     accepted, left_out = pg_options.arguments(instance.options.rewind, _OURS)
     if left_out:
         log.error("left out options of pg_rewind that the agent sets itself: %s", ", ".join(left_out))

@@ -44,6 +44,7 @@ def parse(lines: tuple[str, ...]) -> ControlData:
             system_identifier=fields["Database system identifier"],
             checkpoint_lsn=lsns.parse(fields["Latest checkpoint location"]),
             checkpoint_timeline=int(fields["Latest checkpoint's TimeLineID"]),
+            redo_lsn=_position(fields.get("Latest checkpoint's REDO location")),
             redo_wal_file=fields.get("Latest checkpoint's REDO WAL file", ""),
             minimum_recovery_lsn=_position(fields.get("Minimum recovery ending location")),
             minimum_recovery_timeline=int(fields.get("Min recovery ending loc's timeline", "0")) or None,

@@ -112,14 +112,30 @@ def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path
     file that names its grandparent. Source: PostgreSQL, miscinit.c.
     """
     data_dir = os.path.realpath(instance.data_dir)
-    locks = [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
-    for path in locks:
+    for path in _lock_files(instance, socket_directories):
         lock = read_pid_file(path) or read_pid_file(path, -1)
         if lock is None or os.path.realpath(lock.data_dir) != data_dir or not Path(f"/proc/{lock.pid}").exists():
             continue
         if verify(instance, lock) is None:
             return {"PG_GRANDPARENT_PID": str(lock.pid)}
     return {}
+
+
+def remove_empty_locks(instance: Instance) -> None:
+    """Removes the lock files that a power cut has left empty, with which PostgreSQL refuses to start.
+
+    A starting server's file is empty for an instant too, so a new one stays.
+    """
+    for path in _lock_files(instance, instance.socket_directories):
+        with suppress(OSError):
+            is_old = abs(instance.clock.wall() - path.stat().st_mtime) > _START_SLACK
+            if is_old and not _text(path).strip("\0"):
+                path.unlink()
+                log.warning('removed the empty lock file "%s"', path)
+
+
+def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[Path]:
+    return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
 
 
 def _stat(pid: int) -> tuple[str, float, int, str] | None:

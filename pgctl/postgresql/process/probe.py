@@ -146,6 +146,7 @@ class Probe:
             next_record_end=waldump.next_record_end(self._instance, end) if end else None,
             wal_written_at=segments.last_write(self._instance) if crashed else None,
             checkpoint_timeline=timeline,
+            redo_lsn=control.redo_lsn if control else None,
             can_rewind=self._can_rewind(hints),
             problem=problem or (self._missing_wal() if phase is Phase.STARTING else ""),
         )
@@ -250,6 +251,7 @@ class Probe:
             ),
             waits_for_disk=row["waits_for_disk"],
             checkpoint_timeline=row["checkpoint_timeline"],
+            redo_lsn=queries.position(row["redo"]),
             archive_failure=row["archive_failure"] or "",
             archived_at=row["archived_at"],
             can_rewind=self._can_rewind(hints),

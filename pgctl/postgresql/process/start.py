@@ -91,6 +91,7 @@ def _start(
     if postmasters.single_user(instance):
         raise ServerError("a single-user server uses the data directory", hint="End that server first.")
     postmasters.end_orphans(instance)
+    postmasters.remove_empty_locks(instance)
     _make_directories(instance)
     begin, since = server_log.bound(instance.start_log), instance.clock.wall()
     more = postmasters.stale_lock_environment(instance, instance.socket_directories)

@@ -32,6 +32,7 @@ from pgctl.postgresql.operations import (
     restored,
     restored_by_hand,
     rewind,
+    rewind_source,
     set_aside,
 )
 from pgctl.postgresql.operations import promote as promotion
@@ -559,7 +560,7 @@ class Server:
         Raises NotBegun if nothing was done. After another ServerError the data are as pg_rewind left them; see `detail`.
         """
         replaced_data.check_rewind(self._instance.data_dir)
-        timeline = rewind.prepare_source(self.configured(conf), source)
+        timeline = rewind_source.check(self.configured(conf), source)
         before()
         if self.is_running():
             self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)))

@@ -9,10 +9,8 @@ from pgctl.model import sync
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, Positions, Slot, WalSender
 from pgctl.model.values import json_values
-from pgctl.postgresql import version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, wraparound
-from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
@@ -63,6 +61,7 @@ SELECT json_build_object(
   'version', current_setting('server_version_num'),
   'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
   'checkpoint_timeline', c.timeline_id,
+  'redo', c.redo_lsn,
   'control_timeline', (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
   'wal_file', CASE WHEN r.recovery THEN NULL ELSE pg_walfile_name(pg_current_wal_flush_lsn()) END,
   'senders', (SELECT json_agg(json_build_array(coalesce(usename, ''), coalesce(application_name, ''), client_addr,
@@ -229,38 +228,6 @@ def checkpoint_before_stop(instance: Instance, deadline: Instant) -> bool:
         log.warning("no checkpoint before the stop: %s", error)
         return begun is None or instance.clock.now() < deadline
     return True
-
-
-def checkpoint_of_source(conn: connection.Connection, clock: Clock, deadline: Instant) -> int:
-    """Prepares another server as the source of pg_rewind, and returns its timeline. Raises ServerError.
-
-    It must be out of recovery, with a checkpoint on its current timeline. If that is missing, this runs CHECKPOINT if the
-    role may, and otherwise waits for the one that the server's own agent requested.
-    """
-    if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
-        raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
-    if timeline := _current_checkpoint(conn, deadline):
-        return timeline
-    grantable = version.major_of(conn.server_version) >= version.CHECKPOINT_ROLE
-    allowed = "pg_has_role('pg_checkpoint', 'USAGE')" if grantable else "false"
-    may = conn.row(f"SELECT {allowed} OR usesuper FROM pg_user WHERE usename = current_user", None, deadline)[0]
-    if may:
-        conn.rows("CHECKPOINT", None, deadline)
-    while not (timeline := _current_checkpoint(conn, deadline)):
-        if clock.now() + _LOOK_AGAIN >= deadline:
-            raise ServerError(
-                "the server to rewind from has not finished its first checkpoint after promotion",
-                hint="It is tried again; a CHECKPOINT on that server ends the wait.",
-            )
-        clock.sleep(_LOOK_AGAIN)
-    return timeline
-
-
-def _current_checkpoint(conn: connection.Connection, deadline: Instant) -> int:
-    """The timeline of the server, once its last checkpoint is on it; else 0."""
-    sql = "SELECT timeline_id, substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8) FROM pg_control_checkpoint()"
-    checkpointed, current = conn.row(sql, None, deadline)
-    return int(checkpointed) if checkpointed == int(current, 16) else 0
 
 
 _ACTIVITY = """

@@ -1,0 +1,118 @@
+"""Asks the source of a rewind for what pg_rewind needs of it: a checkpoint on its timeline, and WAL that is gone here."""
+
+from pgctl.model.lsn import Lsn
+from pgctl.model.server_config import LITTLE_WAL, Upstream
+from pgctl.postgresql import files, version
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection, roles
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import segments
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Seconds
+
+_ANSWER_WITHIN = 15.0
+_ASK_AGAIN = Seconds(0.1)
+_FETCHED_AT_ONCE = 1024**3
+"""Bytes of WAL. Only pg_rewind knows how far back it must read, and it names one missing segment at a time."""
+_PIECE = 1024**2
+"""Bytes of a segment in one query, which is the smallest size of a segment."""
+_TIMELINE = "substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8)"
+_MAY_CHECKPOINT = """
+SELECT rolsuper OR pg_has_role(to_regrole('pg_checkpoint'), 'USAGE') FROM pg_roles WHERE rolname = current_user"""
+
+
+def check(instance: Instance, source: Upstream) -> int:
+    """Returns the source's timeline. Raises NotBegun if it is no primary, or if the rewind role lacks a privilege.
+
+    pg_rewind's own message about privileges may be in any language.
+    """
+    deadline = instance.after(_ANSWER_WITHIN)
+    try:
+        with _connect(instance, source) as conn:
+            roles.check_rewind(conn, deadline)
+            if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
+                raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
+            return int(conn.row(f"SELECT {_TIMELINE}", None, deadline)[0], 16)
+    except ServerError as error:
+        raise _unusable(source, error) from error
+
+
+def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool) -> None:
+    """Returns once pg_rewind can see the source's timeline. Waits for as long as the source answers. Raises NotBegun.
+
+    PostgreSQL begins that checkpoint by itself. With `may_request` it is hurried, if the rewind role is allowed to.
+    """
+    if files.known_major(instance.data_dir) >= version.REWIND_WITHOUT_CHECKPOINT:
+        return
+    try:
+        with _connect(instance, source) as conn:
+            if _has_checkpoint(instance, conn):
+                return
+            if may_request and conn.row(_MAY_CHECKPOINT, None, instance.after(_ANSWER_WITHIN))[0]:
+                with _connect(instance, source) as requester:
+                    requester.begin("CHECKPOINT")
+            instance.progress(f"waiting for the first checkpoint of {source.name}")
+            while not _has_checkpoint(instance, conn):
+                if instance.cancelled():
+                    raise ServerError("the wait for its checkpoint was cancelled")
+                instance.clock.sleep(_ASK_AGAIN)
+    except ServerError as error:
+        raise _unusable(source, error) from error
+
+
+def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
+    """Copies the segment `missing` from the source, and those before it. Returns whether it got that one. Raises NotBegun.
+
+    A checkpoint after the fork has recycled them here. They take no additional space, as pg_rewind would copy them too.
+    """
+    size = segments.size(instance)
+    if not size or (instance.wal_dir / missing).exists():
+        return False
+    newest = segments.start_of(missing, size)
+    try:
+        with _connect(instance, source) as conn:
+            for start in range(newest, max(0, newest - _FETCHED_AT_ONCE), -size):
+                name = segments.name_of(int(missing[:8], 16), Lsn(start), size)
+                if not _has_space(instance, size) or not _fetch_segment(instance, conn, name, size):
+                    break
+    except ServerError as error:
+        raise _unusable(source, error) from error
+    return (instance.wal_dir / missing).exists()
+
+
+def _has_space(instance: Instance, size: int) -> bool:
+    disk = files.disk_room(instance.data_dir)
+    return disk is not None and disk.wal_free > size + 4 * LITTLE_WAL
+
+
+def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -> bool:
+    """Returns False if the source lacks the segment. Raises ServerError."""
+    instance.progress(f"fetching the WAL segment {name}")
+    pieces = []
+    for offset in range(0, size, _PIECE):
+        place = [f"pg_wal/{name}", offset, _PIECE]
+        piece = conn.row("SELECT pg_read_binary_file(%s, %s, %s, true)", place, instance.after(_ANSWER_WITHIN))[0]
+        if piece is None:
+            return False
+        pieces.append(piece)
+    mode = files.mode_below(instance.data_dir)
+    files.write(instance.wal_dir / "archive_status" / f"{name}.done", "", mode)  # it was archived before it was recycled
+    files.write(instance.wal_dir / name, b"".join(pieces), mode)
+    return True
+
+
+def _connect(instance: Instance, source: Upstream) -> Connection:
+    conn = connection.remote(instance, source, connection.rewind_role(instance), instance.after(_ANSWER_WITHIN))
+    conn.cancelled = instance.cancelled
+    return conn
+
+
+def _has_checkpoint(instance: Instance, conn: Connection) -> bool:
+    sql = f"SELECT timeline_id, {_TIMELINE} FROM pg_control_checkpoint()"
+    checkpointed, current = conn.row(sql, None, instance.after(_ANSWER_WITHIN))
+    return int(checkpointed) == int(current, 16)
+
+
+def _unusable(source: Upstream, error: ServerError) -> NotBegun:
+    hint = error.hint or "Check postgresql.authentication.rewind, and pg_hba on the source."
+    return NotBegun(f'"{source.name}" cannot be the source of a rewind now', detail=str(error), hint=hint)
