@@ -41,6 +41,7 @@ data:
         retry_timeout: 3
         failsafe_mode: true
         synchronous_mode: true
+        failover_on_crash: true
         postgresql:
           use_pg_rewind: true
           parameters:

@@ -344,7 +344,7 @@ class Driver:
         budget = self._budget(5.0)
         clock = self._services.clock
         try:
-            self._server_state = self._run_in_lane(_SERVER, partial(self._services.server.probe, budget), budget)
+            self._server_state = self._run_in_lane(_SERVER, partial(self._probe, budget), budget)
         except StillRunning:
             last_state_is_recent = clock.now() < self._server_read_at + self.settings.ttl
             if self._services.lease.read().held and last_state_is_recent:
@@ -352,6 +352,18 @@ class Driver:
             return replace(self._server_state, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
         self._server_read_at = clock.now()
         return self._server_state
+
+    def _probe(self, budget: Seconds) -> ServerState:
+        """Probes the server, and does so again if its postmaster has died meanwhile.
+
+        A session outlives the postmaster for a moment, and may show that the walsenders are gone. The leader would then
+        take its standbys out of `/sync`, and none of them could take over.
+        """
+        server = self._services.server
+        state = server.probe(budget)
+        if state.phase is Phase.PRIMARY and state.postmaster is not None and server.has_died(state.postmaster):
+            return server.probe(budget)
+        return state
 
     def _ask_peers(self, request: AskPeers) -> tuple[PeerStatus, ...]:
         """Returns the status of each member in the request. One whose host answers no probe is not asked."""

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from pgctl.ha import irreversible, superseded
 from pgctl.ha.actions import data, standby_cluster
+from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
@@ -118,6 +119,8 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
         waits.append(plan.wake_in)
     if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
         waits.append(host_loss_confirmed_in)
+    if (failover_quicker_in := crash_recovery.failover_quicker_in(view)) is not None:
+        waits.append(failover_quicker_in or crash_recovery.BRIEF)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):

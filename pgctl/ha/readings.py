@@ -56,6 +56,8 @@ def _peers(view: View) -> AskPeers | None:
     restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     if (where is Situation.LAME or restarting) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view), current=True)
+    if crash_recovery.failover_quicker_in(view) == 0:
+        return AskPeers(candidates.electorate(view), _not_in_sync(view))
     request = view.cluster.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
@@ -67,6 +69,13 @@ def _peers(view: View) -> AskPeers | None:
     if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
         return AskPeers(candidates.electorate(view))
     return None
+
+
+def _not_in_sync(view: ReadView) -> frozenset[str]:
+    """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited."""
+    if crash_recovery.why_give_way(view) is not None:
+        return frozenset()
+    return frozenset(name for name, _ in candidates.electorate(view) if not view.cluster.sync.lists(name))
 
 
 def upstream_history(view: View) -> ReadUpstreamHistory | None:

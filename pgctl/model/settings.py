@@ -41,6 +41,7 @@ class Settings(NamedTuple):
     synchronous_node_count: int = 1
     failsafe_mode: bool = False
     fast_failover: bool = False
+    failover_on_crash: bool = False
     host_silence_timeout: float = 1.5
     pause: bool = False
     standby_cluster: StandbyCluster | None = None
@@ -116,6 +117,7 @@ NEW_CLUSTER: Mapping[str, object] = {
     "retry_timeout": 3,
     "failsafe_mode": True,
     "synchronous_mode": True,
+    "failover_on_crash": True,
 }
 """The settings of a new cluster, however it begins, unless its `bootstrap.dcs` has others. With them a lost host costs no
 commit and at most ten seconds: the lease, half a second until etcd notices its end, and the promotion. An outage of the DCS
@@ -157,6 +159,11 @@ TABLE: tuple[Setting, ...] = (
         "causes a failover at once",
         0,
         ("master_start_timeout",),
+    ),
+    Setting(
+        "failover_on_crash",
+        Kind.FLAG,
+        "do not wait for a long crash recovery of the primary if a synchronous standby can take over without any loss",
     ),
     Setting(
         "primary_stop_timeout",

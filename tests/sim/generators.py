@@ -91,6 +91,7 @@ class Plan:
     """Whether `pgctl status` is taken and judged. That costs time, and changes nothing in the history."""
     sites: tuple[tuple[str, str], ...] = ()
     """Each of these members is in that site."""
+    failover_on_crash: bool = False
 
     @property
     def rows(self) -> list[modes.Row]:
@@ -104,6 +105,7 @@ class Plan:
             **({} if self.probes else {"host_silence_timeout": 0}),
             **modes.document(self.mode, self.ttl, self.count),
             "primary_start_timeout": self.primary_start_timeout,
+            "failover_on_crash": self.failover_on_crash,
         }
 
 

@@ -140,6 +140,9 @@ class LocalServer:
     def is_running(self) -> bool:
         return self.node.server.running
 
+    def has_died(self, postmaster: Postmaster) -> bool:
+        return not self.is_running() or self.node.server.born != postmaster.started
+
     def serves(self, postmaster: Postmaster) -> bool:
         return self.node.server.phase in UP and self.node.server.born == postmaster.started
 

@@ -60,7 +60,7 @@ class Node:
         self.bootstrap, self.mutation = bootstrap, mutation
         self.server = world.servers.setdefault(name, Server(name, self._opened, self._closed, self._renamed, self._exited))
         self.postmaster_exit = Event()
-        """Is set when the postmaster that runs now, or else the next one, exits."""
+        """Is set when the postmaster that runs now, or else the next one, exits or ends its children."""
         self.fence = FenceProcess(self)
         self.device, self.mark, self.watchdog_mode = DeviceModel(self), MarkModel(), "off"
         self.promise_file = PromiseFile(self)
@@ -167,6 +167,7 @@ class Node:
         if server.hung or server.phase not in (Phase.PRIMARY, Phase.STANDBY):
             return False
         server.start_over("started over")
+        self._exited()
         number = server.starts
         recovers_for = self.world.random.uniform(0.05, 1.0) + server.dirty
         self.world.at(recovers_for, lambda: server.come_up() if server.starts == number else None)

@@ -21,7 +21,7 @@ FIRST_WITH_SITES = 1000
 """Earlier seeds have neither sites nor batch jobs, because tests rely on what they play."""
 FIRST_WITH_RESTARTS = 2000
 SITES = ("east", "east", "west", "north")
-AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True)
+AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True)
 
 
 class Story(NamedTuple):
@@ -100,7 +100,8 @@ def busy(seed: int, plan: Plan) -> Plan:
     dirty = Act(max(0.0, at - rng.uniform(1, 12)), modes.BATCH, LEADER, 70, number=rng.uniform(0.5, 20))
     backlog = Act(max(0.0, at - rng.uniform(0.1, 2)), modes.BACKLOG, LEADER, 15, number=rng.uniform(0.5, 15))
     batch = rng.choice(((dirty,), (backlog,), (dirty, backlog)))
-    return replace(plan, acts=tuple(sorted((*batch, *acts), key=lambda act: act.at)))
+    in_order = tuple(sorted((*batch, *acts), key=lambda act: act.at))
+    return replace(plan, acts=in_order, failover_on_crash=rng.random() < 0.7)
 
 
 def in_sites(seed: int, plan: Plan) -> Plan:

@@ -26,6 +26,7 @@ from pgctl.ha.types.effects import (
     CancelJob,
     EndReplayBlockers,
     HoldLease,
+    KillServer,
     ReclaimLease,
     ReleaseLease,
     SetSlots,
@@ -274,6 +275,13 @@ def stop_stuck(view: ReadView) -> Plan:
         return plan
     reason = crash_recovery.why_give_way(view) or view.recall(Retries).last_failure
     return replace(plan, memory=view.memory.put(view.recall(Downtime)._replace(giving_way=True)), reason=reason)
+
+
+def end_recovery(view: View) -> Plan:
+    """Kills a server in crash recovery. A stop would wait for its disk. The next cycle finds it down, and gives way."""
+    assert view.server.postmaster is not None
+    cancelled = (CancelJob("another member can take over"),) if view.running is not None else ()
+    return Plan((*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED)
 
 
 def cancel_to_give_way(view: ReadView) -> Plan:

@@ -20,7 +20,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion
-from pgctl.ha.types.jobs import Promote
+from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import ReadView, View, with_reading
 from pgctl.ha.vacancy import Vacancy
@@ -267,6 +267,16 @@ def substitute_unlisted(view: ReadView) -> bool:
 @fact("another member can take over", "no other member can take over", _show_blockers)
 def candidate_available(view: ReadView) -> bool:
     return bool(_candidates(view))
+
+
+@fact(
+    "the primary recovers from a crash, and a failover is quicker and loses nothing",
+    "no crash recovery runs here that a failover should replace",
+    server_facts.show_phase,
+)
+def recovery_too_slow(view: ReadView) -> bool:
+    another_job_runs = view.busy and view.running is not None and not isinstance(view.running.job, StartPrimary)
+    return view.server.postmaster is not None and not another_job_runs and crash_recovery.failover_is_better(view)
 
 
 def _candidates(view: ReadView) -> tuple[str, ...]:

@@ -8,6 +8,8 @@ started at once, and others take over when that has not helped:
 * with synchronous replication nothing is lost by a failover, so there it has QUICK seconds at most;
 * the same limit holds for a clone that is not consistent yet, as after the promotion of a standby cluster whose leader was
   just rewound;
+* with `failover_on_crash`, a standby is ready and would lose nothing, and recovery is the slower way. That is clear at once
+  if there is much WAL to replay. Otherwise recovery gets BRIEF seconds, as only a try shows how slow the disk is;
 * its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
 
 In each case the leader keeps waiting if no other member can take over.
@@ -18,10 +20,12 @@ begins that again; so it is given up only for a member that could accept writes 
 
 from typing import NamedTuple
 
-from pgctl.ha.replication import own_data, remote_primary
+from pgctl.ha.failover import takeover
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import ReadView, View
+from pgctl.model import replay
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant, show_seconds
@@ -29,6 +33,10 @@ from pgctl.primitives.units import Instant, show_seconds
 MAX_STARTS = 3
 CRASHES, SPAN = 3, 300.0
 QUICK = 10.0
+BRIEF = 0.7
+"""Seconds, about as long as a failover takes."""
+MUCH_WAL = 64 * 1024**2
+"""Bytes since the last checkpoint, which no server replays and writes out within BRIEF seconds."""
 DEFAULT = Settings().primary_start_timeout
 """For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
@@ -49,6 +57,8 @@ class Downtime(NamedTuple):
     """This member stopped it so that another member can take over."""
     gave_up_at: Instant | None = None
     """When this member released the leader lock because it did not come up; None once another member is the leader."""
+    needs_recovery: bool = False
+    """It went down as a primary without a shutdown checkpoint, and not for a job."""
 
 
 def observe(view: View) -> Downtime:
@@ -67,6 +77,10 @@ def observe(view: View) -> Downtime:
     crashes = tuple(at for at in last.crashes if view.now - at <= SPAN)
     if last.primary_up and not deliberate and not unpromoted:
         crashes = (*crashes, view.now)
+    if last.since is None:
+        control = view.server.control
+        is_unclean = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
+        last = last._replace(needs_recovery=is_unclean and not deliberate and not view.server.standby_signal)
     return last._replace(primary_up=False, since=view.began(last.since), crashes=crashes)
 
 
@@ -84,6 +98,28 @@ def overdue(view: View) -> bool:
     """Whether the server should be up by now."""
     since = view.recall(Downtime).since
     return since is not None and view.now - since >= allowance(view)
+
+
+def failover_quicker_in(view: View) -> float | None:
+    """Returns the seconds until a failover counts as quicker than the crash recovery here, or None if it never will."""
+    downtime = view.recall(Downtime)
+    server = view.server
+    is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not server.to_recover
+    if not (view.settings.failover_on_crash and view.settings.synchronous and view.leads and is_recovering):
+        return None
+    to_replay = replay.left(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
+    return 0.0 if to_replay >= MUCH_WAL else max(0.0, BRIEF - view.since(downtime.since))
+
+
+def failover_is_better(view: ReadView) -> bool:
+    """Returns whether a failover is quicker than the crash recovery here, and loses nothing that the recovery would keep."""
+    if failover_quicker_in(view) != 0 or view.cluster.upgrade.open or view.cluster.upgrade.keeper:
+        return False
+    outcome = takeover.outcome(view)
+    winner = next((peer for peer in view.peers or () if peer.name in outcome.candidates[:1]), None)
+    if winner is None or not outcome.lossless:
+        return False
+    return not (winner.hazard or winner.unready_slots or replay.steps(winner.lsn, winner.replayed))
 
 
 def promotion_overdue(view: View) -> bool:
@@ -110,6 +146,8 @@ def why_give_way(view: ReadView) -> str | None:
         return f"it crashed {len(crashes)} times within {show_seconds(view.now - crashes[0])}"
     if overdue(view):
         return f"it is not up within {show_seconds(allowance(view))}"
+    if failover_is_better(view):
+        return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:
         return "it did not come up in time"
     if not own_data.overtaken(view):

@@ -186,6 +186,12 @@ GUARDS = (
         lead.stop_fast,
     ),
     *serving.GUARDS,
+    rule(
+        "lead.28 job.24",
+        "the primary recovers from a crash, and a failover is quicker and loses nothing: kill it",
+        [leadership.recovery_too_slow],
+        lead.end_recovery,
+    ),
     # This comes before race.20, because a primary that was replaced meanwhile must not get the lock back.
     rule(
         "race.15",

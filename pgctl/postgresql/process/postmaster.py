@@ -33,6 +33,7 @@ _AFTER_IMMEDIATE = 5.0
 _AFTER_KILL = 5.0
 _SLICE_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
+_EXITS_WITHIN_MS = 1000
 _START_SLACK = 3.0
 _LOGIN_WITHIN = 1.0
 """Seconds in which a client connects, finds that the server is read-only, and leaves."""
@@ -200,6 +201,14 @@ def is_alive(postmaster: Postmaster) -> bool:
     return process is not None and process[1] == postmaster.started
 
 
+def has_died(postmaster: Postmaster) -> bool:
+    """See `Server.has_died`. Its children notice its death while the kernel still lists it, but without its memory."""
+    if not title(postmaster.pid) and (fd := open_fd(postmaster)) is not None:
+        exited(fd, _EXITS_WITHIN_MS)
+        os.close(fd)
+    return not is_alive(postmaster)
+
+
 def serves(pid_file: Path, postmaster: Postmaster) -> bool:
     """Whether this postmaster still runs and accepts connections, by postmaster.pid. Takes microseconds."""
     said = read_pid_file(pid_file)
@@ -244,6 +253,34 @@ def exited(fd: int, milliseconds: float) -> bool:
     poller = select.poll()
     poller.register(fd, select.POLLIN)
     return bool(poller.poll(max(0.0, milliseconds)))
+
+
+class ExitWatch:
+    """Has one descriptor, which is readable once the postmaster or one of its children has exited.
+
+    The postmaster survives the crash of a backend, but it ends all its other children. So any one of them shows that.
+    """
+
+    def __init__(self, postmaster: Postmaster | None, child: int | None) -> None:
+        self.watched = postmaster, child
+        self._epoll = select.epoll()
+        own = open_fd(postmaster)
+        self._pidfds = [] if own is None else [own, *_pidfds(() if child is None else (child,))]
+        for pidfd in self._pidfds:
+            if not exited(pidfd, 0):
+                self._epoll.register(pidfd, select.EPOLLIN)
+
+    def fileno(self) -> int | None:
+        """Returns None if the postmaster was gone already."""
+        return self._epoll.fileno() if self._pidfds else None
+
+    def has_fired(self) -> bool:
+        return bool(self._epoll.poll(0))
+
+    def close(self) -> None:
+        self._epoll.close()
+        for pidfd in self._pidfds:
+            os.close(pidfd)
 
 
 def _send(fd: int, number: signal.Signals) -> None:

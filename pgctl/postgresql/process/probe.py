@@ -4,9 +4,9 @@ A running server gets one query on a persistent connection. For a stopped one pg
 postmaster.pid is checked first, so a starting or stopping server is not queried. Only the cycle thread uses this.
 """
 
-import os
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -61,7 +61,9 @@ class Probe:
     def __init__(self) -> None:
         self._instance: Instance
         self._conn: Connection | None = None
-        self._fd: int | None = None
+        self._exit_watch: postmasters.ExitWatch | None = None
+        self._backend: int | None = None
+        """The process of the session that is kept."""
         self._last: ServerState | None = None
         self._seen: Postmaster | None = None
         """The last postmaster that was found."""
@@ -213,6 +215,7 @@ class Probe:
         """The session that is kept, opened if there is none. For the cycle thread alone. Raises ServerError."""
         if self._conn is None or self._conn.closed:
             self._conn = connection.local(instance, "heartbeat", deadline, timeout=queries.STATEMENT_TIMEOUT)
+            self._backend = self._conn.backend_pid
         return self._conn
 
     def _state(self, postmaster: Postmaster, row: Mapping[str, Any]) -> ServerState:
@@ -273,15 +276,18 @@ class Probe:
 
     def postmaster_fd(self) -> int | None:
         """See `Server.postmaster_fd`."""
-        if self._fd is not None:
-            if not postmasters.exited(self._fd, 0):
-                return self._fd
-            os.close(self._fd)
-        self._fd = postmasters.open_fd(self._seen)
-        return self._fd
+        watch = self._exit_watch
+        if watch is None or watch.has_fired() or watch.watched != (self._seen, self._backend):
+            self._close_exit_watch()
+            with suppress(OSError):  # without a free descriptor, the next cycle notices the exit
+                self._exit_watch = postmasters.ExitWatch(self._seen, self._backend)
+        return self._exit_watch.fileno() if self._exit_watch else None
+
+    def _close_exit_watch(self) -> None:
+        if self._exit_watch is not None:
+            self._exit_watch.close()
+            self._exit_watch = None
 
     def close(self) -> None:
         self._disconnect()
-        if self._fd is not None:
-            os.close(self._fd)
-            self._fd = None
+        self._close_exit_watch()

@@ -113,7 +113,7 @@ class Server:
         return self._state.read(self.configured(), budget)
 
     def postmaster_fd(self) -> int | None:
-        """A pidfd of the postmaster that `probe` found last, readable when it exits; the same one until then, or None.
+        """A descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
 
         Reads no file, as the disk may hang. It is closed here, not by the caller. Source: pidfd_open(2).
         """
@@ -126,6 +126,10 @@ class Server:
     def is_running(self) -> bool:
         """Whether there is a postmaster. Asks it nothing; any thread may call this."""
         return postmasters.find(self._instance) is not None
+
+    def has_died(self, postmaster: Postmaster) -> bool:
+        """Returns whether that postmaster is gone. If it is just exiting, this waits a moment for its end."""
+        return postmasters.has_died(postmaster)
 
     def kill_at_once(self, postmaster: Postmaster) -> None:
         """Kills that postmaster and its children. Reads no file, and does not wait for them. Raises ServerError."""

@@ -278,6 +278,10 @@ class Connection:
         """The version like server_version_num, such as 170005."""
         return int(self._raw.server_version)
 
+    @property
+    def backend_pid(self) -> int:
+        return int(self._raw.get_backend_pid())
+
     def close(self) -> None:
         if self._raw is not None and not self._raw.closed:
             self._raw.close()
