@@ -1,17 +1,19 @@
 """Requests a switchover before a leader's agent ends, so that writes pause only briefly and nothing is lost.
 
 The loop keeps running and does the switchover; this module only says when the agent may end. It may end at once if no other
-member could take over or the cluster is paused, and always after `LONGEST`. `shutdown` then does the rest.
+member could take over or the cluster is paused, and always after `LONGEST` without progress. `shutdown` then does the rest.
 
 The request serves only the agent that made it. If that one is killed first, the next agent of the member withdraws it, or
 the server that has just started again would stop a second time.
 """
 
 import logging
+import math
 from contextlib import suppress
 
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.ha.types.jobs import Stop
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.primitives.errors import PgctlError
@@ -21,7 +23,7 @@ from pgctl.rest import schema
 log = logging.getLogger(__name__)
 
 LONGEST = 20.0
-"""Seconds. Service managers wait at least 30 s before they kill a process."""
+"""Seconds without progress. Giving up during a checkpoint would gain nothing, as the shutdown waits for the same one."""
 REQUESTED_BY = BY_AGENT_EXIT
 _WITHDRAW_WITHIN = Seconds(3.0)
 
@@ -41,6 +43,7 @@ class ExitSwitchover:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._until: Instant | None = None
+        self._is_answered = False
 
     def done(self) -> bool:
         """Whether this agent may end. The first call requests the switchover, if one is possible."""
@@ -49,12 +52,15 @@ class ExitSwitchover:
         now = self._services.clock.now()
         if self._until is None:
             self._until = self._request(now) if self._possible() else now
-        return now >= self._until
+        jobs = self._services.jobs
+        running = jobs.running
+        if running is not None and isinstance(running.job, Stop) and running.job.handover:
+            self._until = max(self._until, Instant(jobs.progressed_at + LONGEST))
+        return self._is_answered or now >= self._until
 
     def _request(self, now: Instant) -> Instant:
         """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was asked to stop while its member is the leader: switching over first")
-        until = Instant(now + LONGEST)
         # A refusal would avert no harm: a failover would follow.
         last = self._services.published_state.read().view.last_read
         at_risk = last is None or any(member.unready_slots for member in last.members)
@@ -68,11 +74,11 @@ class ExitSwitchover:
                 {"leader": self._services.name, **allowed},
                 "switchover",
                 self._on_reply,
-                until,
+                Instant(math.inf),
                 requested_by=REQUESTED_BY,
             )
         )
-        return until
+        return Instant(now + LONGEST)
 
     def _possible(self) -> bool:
         view = self._services.published_state.read().view
@@ -81,4 +87,4 @@ class ExitSwitchover:
     def _on_reply(self, reply: Reply) -> None:
         if reply.status != 200:
             log.warning("no switchover before this agent stops: %s", reply.body)
-        self._until = self._services.clock.now()
+        self._is_answered = True

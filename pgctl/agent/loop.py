@@ -103,6 +103,10 @@ class Loop:
         self._stopping = True
         self._wakeup.set()
 
+    @property
+    def is_stopping(self) -> bool:
+        return self._stopping
+
     def ask_reload(self) -> None:
         """Asks the loop to read the configuration again before the next cycle."""
         self._reload_requested = True

@@ -43,8 +43,9 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     """Runs all steps in order. Raises no PgctlError, because an agent that was asked to stop must end."""
 
     def wait_for_job(longest: float) -> None:
-        until = Instant(services.clock.now() + longest)
-        while services.clock.now() < until and not services.jobs.wait(_LOOK):
+        """Waits until the job has ended, or has made no progress for so many seconds."""
+        begun = services.clock.now()
+        while services.clock.now() < max(begun, services.jobs.progressed_at) + longest and not services.jobs.wait(_LOOK):
             show_progress()
 
     def wait_for_change() -> None:
@@ -115,7 +116,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
     if services.server.probe(_BUDGET).running:
         services.jobs.forget(services.jobs.latest())
         stop = Stop(rule="shutdown", mode=StopMode.FAST, checkpoint=True, checkpoint_timeout=patience / 2, timeout=patience)
-        services.jobs.start(stop)
+        services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
         wait_for_job(1.5 * patience + 20.0)
     server = services.server.probe(_BUDGET)
     return None if server.running else server

@@ -48,6 +48,7 @@ from pgctl.model import addresses, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import (
     ConfigError,
@@ -127,6 +128,19 @@ class Agent:
         self._rest = platform.rest_server(configuration.rest, services, routes={**ROUTES, **extensions.routes})
         self.loop = Loop(services, self.driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
+    def _ask_member(self, name: str) -> PeerStatus:
+        """Returns another member's status, with its present WAL positions."""
+        cluster = self.services.published_state.last_view.last_read
+        member = cluster.member(name) if cluster is not None else None
+        if member is None or not member.api_url:
+            return PeerStatus(name, False, problem="it has no key in the DCS")
+        return self.services.client.status([(name, member.api_url)], budget=Seconds(2.0), path=schema.DETAILED)[0]
+
+    def _extend_stop_timeout(self) -> None:
+        """Keeps systemd from killing an agent whose last job makes progress."""
+        if self.loop.is_stopping:
+            systemd.notify(self._environment, systemd.PROGRESS)
+
     def _make_services(self, platform: Platform, settings: Settings, host: MemberConfig) -> Services:
         """Constructs the services that cycles and threads share."""
         configuration, section = self._configuration, self._configuration.agent
@@ -145,6 +159,8 @@ class Agent:
             lambda: self.driver.may_write(),
             wakeup.set,
             published_state.note_promotion,
+            warm_candidates=lambda *arguments: prewarm.warm_candidates(self.services, *arguments),
+            ask_member=self._ask_member,
         )
         return Services(
             section.name,
@@ -159,7 +175,7 @@ class Agent:
             published_state,
             fence,
             platform.watchdog,
-            Jobs(steps, {**TABLE, **self._extensions.jobs}),
+            Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout),
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
             Prober(server.configured, clock, wakeup.set),

@@ -168,7 +168,7 @@ bootstrap:
     # max_timelines_history: 0  # how many past timelines the history in the DCS keeps; 0 keeps all
     # primary_start_timeout: 300  # how long a start after a crash, or a promotion, may take before another member takes over; with 0 a crash causes a failover at once
     failover_on_crash: true  # do not wait for a long crash recovery of the primary if a synchronous standby can take over without any loss
-    # primary_stop_timeout: 0  # how long a shutdown may take after its checkpoint before the agent forces it; with 0 the limit is 30 s, or 60 s if the agent itself is stopping
+    # primary_stop_timeout: 0  # how long a shutdown may take after its checkpoint before the agent forces it; with 0 it may stall for 30 s, or 60 s if the agent itself is stopping
     # primary_race_backoff: 0  # how long a standby delays the election while it still receives WAL from the old primary
     synchronous_mode: true  # use synchronous replication, and promote only synchronous standbys
     # synchronous_mode_strict: false  # let commits wait while there is no synchronous standby

@@ -19,6 +19,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
+_NOTABLE_WAL = 1024**2
 _CLOSE = 5.0
 """Seconds between the bounds of a downtime that still says something about the next one."""
 
@@ -116,10 +117,10 @@ def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
-    """The time of the last switchover, unless the next leader must replay much WAL first."""
+    """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
     size, name = replay.left(best.lsn, best.replayed), best.name
-    if size < replay.STEP:
+    if size < replay.STEP or (request.switchover and not best.replay_held):
         return measured(cluster.journal, "switchover")
     text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
     return WritesWait(text, size / replay.SLOW)
@@ -185,6 +186,7 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     new_leader = describe_new_leader(cluster, request, statuses)
     made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
     return (
+        *_replays_first(request, next(iter(ranked), None)),
         *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
         f"{first}{new_leader} will be promoted.",
         *poolers_wait(cluster),
@@ -198,6 +200,17 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
     """Returns the member that would be promoted now, or in words how it is chosen."""
     names = [status.name for status in _candidates(cluster, request, statuses)] or [request.candidate or "a standby"]
     return names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
+
+
+def _replays_first(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
+    if candidate is None or not request.switchover or candidate.replay_held:
+        return ()
+    size = replay.left(candidate.lsn, candidate.replayed)
+    return (
+        (f"{candidate.name} will first replay {show_bytes(size)} of WAL, while writes continue.",)
+        if size >= _NOTABLE_WAL
+        else ()
+    )
 
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:

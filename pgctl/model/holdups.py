@@ -16,7 +16,12 @@ CONFIRM_WITHIN = 1.0
 CANDIDATE_WITHIN = 10.0
 """Seconds that it gives the candidate of a switchover to take the last WAL. After that it starts again."""
 CHECKPOINT_WITHIN = 300.0
-"""Seconds for the checkpoints before a stop."""
+"""Seconds for which the checkpoint before a stop may make no progress."""
+CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"
+LONGEST_REPLAY = 5.0
+"""Seconds of write downtime that a switchover accepts for a candidate whose replay cannot catch up."""
+BRIEFLY = 0.5
+"""Seconds in which clients cannot write enough to make a shutdown long."""
 SESSIONS_END_WITHIN = 5.0
 """Seconds for a terminated session to go."""
 _SHORT_STEPS = 30.0
@@ -24,8 +29,18 @@ _SHORT_STEPS = 30.0
 _NAMED = 3
 
 
+def is_worth_repeating(durations: Sequence[float]) -> bool:
+    """Returns whether to prepare a stop once more, after rounds that took so many seconds each.
+
+    A round deals with what clients wrote during the one before. That helps until a round is brief, or no shorter.
+    """
+    is_brief = bool(durations) and durations[-1] < BRIEFLY
+    is_no_shorter = len(durations) > 1 and durations[-1] > 0.8 * durations[-2]
+    return not is_brief and not is_no_shorter
+
+
 def longest_stop(settings: Settings) -> float:
-    """Seconds from the request of a switchover until the primary is down."""
+    """Seconds from the request of a switchover until the primary is down, beside the time of steps that make progress."""
     return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
 
 

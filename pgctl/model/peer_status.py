@@ -39,6 +39,10 @@ class PeerStatus:
     replayed: Lsn | None = None
     replay_hangs: bool = False
     """Its replay stands still for no known reason, so a promotion would not end. Patroni does not say."""
+    replay_held: bool = False
+    """Its replay is paused or delayed on purpose, which only a promotion would end."""
+    checkpointer_busy: bool = False
+    """Its restartpoint would keep commits from waiting for a standby after a promotion. Patroni does not say."""
     timeline: int | None = None
     wal_end: WalEnd | None = None
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""

@@ -168,8 +168,8 @@ TABLE: tuple[Setting, ...] = (
     Setting(
         "primary_stop_timeout",
         Kind.SECONDS,
-        "how long a shutdown may take after its checkpoint before the agent forces it; with 0 the limit is 30 s, or 60 s "
-        "if the agent itself is stopping",
+        "how long a shutdown may take after its checkpoint before the agent forces it; with 0 it may stall for 30 s, "
+        "or 60 s if the agent itself is stopping",
         0,
         ("master_stop_timeout",),
     ),

@@ -137,6 +137,8 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         lsn=max(filter(None, (written, received, replayed)), default=None),
         received=received,
         replayed=replayed,
+        replay_held=json_values.flag(places.get("paused")) or json_values.flag(own.get("replay_delayed")),
+        checkpointer_busy=json_values.flag(own.get("checkpointer_busy")),
         replay_hangs=json_values.flag(own.get("replay_hangs")),
         timeline=json_values.timeline(body.get("timeline")) or (wal_end.timeline if wal_end else None) or None,
         wal_end=wal_end,

@@ -12,6 +12,7 @@ from typing import Any, Self
 
 from pgctl.model import permission as permissions
 from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.holdups import CHECKPOINT_STEP
 from pgctl.model.permission import Permission, Removal
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
@@ -52,6 +53,7 @@ class LocalServer:
         self.node = node
         self.world = node.world
         self.cancelled: Callable[[], bool] = lambda: False
+        self.progress = nothing
         self.instance = self.wal_dir = self.data_dir = self
         self._observer = observer
         self._answer = ServerState(Phase.DOWN)
@@ -61,6 +63,7 @@ class LocalServer:
     def for_job(self, progress: object, cancelled: Callable[[], bool]) -> Self:
         own = copy(self)
         own.cancelled = cancelled
+        own.progress = progress
         return own
 
     def configured(self) -> Self:
@@ -240,7 +243,9 @@ class LocalServer:
         if self.model.dirty:
             workload_model.force_checkpoint(self.world, self.model)
         while (self.node.slow_checkpoints or self.model.checkpointing) and self.is_running() and not self.cancelled():
-            if self.node.clock.now() >= deadline:
+            if self.model.checkpointing:
+                self.progress(CHECKPOINT_STEP)
+            elif self.node.clock.now() >= deadline:
                 return False
             sleep(5 * LOOK)
         return True
@@ -263,11 +268,14 @@ class LocalServer:
         on_closed: Callable[[], None] = nothing,
         meanwhile: Callable[[], None] = nothing,
         drain: bool = False,
+        patient: bool = False,
     ) -> ControlData | None:
         before_signal()
         server, exited = self.model, self.node.postmaster_exit
         if not server.running:
             return server.look().control
+        if patient and deadline is not None:
+            deadline = Instant(deadline + server.dirty)
         if mode is not StopMode.IMMEDIATE:
             self.node.stop_server()
         while mode is not StopMode.IMMEDIATE and not exited.is_set():

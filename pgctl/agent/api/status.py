@@ -13,6 +13,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
+from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import diagnosis, events, holdups, inspection, partner
@@ -127,6 +128,8 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         **({"next_record_end": own.next_record_end} if own.next_record_end else {}),
         **cluster_documents.write_promotion(server.last_promotion),
         **({"unbound": True} if failsafe.unbound(view, snapshot.promise, now) else {}),
+        **({"replay_delayed": True} if server.apply_delay else {}),
+        **({"checkpointer_busy": True} if first_checkpoint.restartpoint_is_in_the_way(view) else {}),
         **({"replay_hangs": True} if own.replay_hangs else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"unready_slots": list(own.unready_slots)} if own.unready_slots else {}),

@@ -7,6 +7,8 @@ from pgctl.primitives.units import Instant
 
 READY = "READY=1"
 STOPPING = "STOPPING=1"
+PROGRESS = "EXTEND_TIMEOUT_USEC=180000000"
+"""Restarts the 180 s that the unit allows for a stop."""
 
 
 def reloading(now: Instant) -> str:

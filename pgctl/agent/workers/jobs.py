@@ -31,9 +31,14 @@ _STOP_WITHIN = 2.0
 class Jobs:
     """Used by the loop's thread; the job runs in another one."""
 
-    def __init__(self, steps: Steps, functions: JobFunctions = TABLE) -> None:
+    def __init__(
+        self, steps: Steps, functions: JobFunctions = TABLE, on_progress: Callable[[], None] = lambda: None
+    ) -> None:
         """`steps`: what every job works with."""
         self._functions = functions
+        self._on_progress = on_progress
+        self.progressed_at = Instant(0)
+        """When a job last reported anything. Long steps report for as long as they make progress."""
         self._steps, self._clock = steps, steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
@@ -145,3 +150,5 @@ class Jobs:
     def _change(self, change: Callable[[JobState], JobState]) -> None:
         if self._state is not None:
             self._state = change(self._state)
+        self.progressed_at = self._clock.now()
+        self._on_progress()

@@ -6,6 +6,7 @@ from pgctl.model.server_config import StopMode
 from pgctl.primitives.units import Instant
 
 _CHECKPOINT_WITHIN = 120.0
+"""Seconds without progress."""
 
 
 def stop(runner: LongCommands, command: Command) -> str:
@@ -13,5 +14,5 @@ def stop(runner: LongCommands, command: Command) -> str:
     server = runner.server
     if server.is_running():
         server.checkpoint(deadline=Instant(runner.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short
-        server.stop(StopMode.FAST, deadline=command.deadline)
+        server.stop(StopMode.FAST, deadline=Instant(runner.clock.now() + _CHECKPOINT_WITHIN), patient=True)
     return "stopped"

@@ -308,7 +308,8 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         context, cluster, sent.sent_at, partial(describe_phases, cluster), partial(waiting_for, cluster)
     )
     settings = cluster.settings
-    deadline = context.deadline(2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings))
+    patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
+    deadline = context.deadline(patience)
     request_seen = sent.pending is None
     seconds: float | None = None
     while True:
@@ -333,8 +334,8 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
                 return _promoted(request.candidate, now, seconds, remark)
             detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
-        if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER:
-            _explain_wait(context, now, following)
+        if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER and _explain_wait(context, now, following):
+            deadline = context.deadline(patience)  # the agent ends a step that makes no progress
         poll = _DCS_POLL_INTERVAL if answer and not requested else _ANSWER_POLL_INTERVAL
         context.wait_for_change(now, context.time_left(deadline, poll))
 
@@ -349,10 +350,10 @@ def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -
     return known or "the leader's agent gave it up; `pgctl explain` says why"
 
 
-def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> None:
-    """Prints what the leader's agent waits for, once for each step or rule. Patroni gives no explanation."""
+def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> bool:
+    """Prints what the leader's agent waits for, once for each step or rule. Returns whether it is at work on a step."""
     if now.leader_member is None:
-        return
+        return False
     (explanation,) = member_operations.explain(context, now.leader_member)
     rule = str(explanation.get("rule") or "")
     if step := member_operations.step(explanation):
@@ -360,6 +361,7 @@ def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonit
     elif rule in _WAITS:
         detail = f" ({explanation['reason']})" if explanation.get("reason") else ""
         following.print(f"{now.leader_name} {_WAITS[rule]}{detail}.", key=_WAITS[rule])
+    return step is not None
 
 
 def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:

@@ -222,7 +222,8 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
     timeout = request.timeout or view.settings.primary_start_timeout or 300
     stop = view.settings.stop_timeout if primary else timeout
-    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, at_once=at_once)
+    firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
+    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, firm=firm, at_once=at_once)
     return start(view, job, keep_fence=primary)
 
 

@@ -4,17 +4,19 @@ WAL.
 `failover.switchover` says who that is, and why.
 """
 
+import math
 from dataclasses import replace
 
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import preferred, switchover, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.reporting import member_key
-from pgctl.ha.types.effects import ReleaseLease, RequestSwitchover, StartJob, WriteStatus
+from pgctl.ha.types.effects import CancelJob, ReleaseLease, RequestSwitchover, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView
 from pgctl.model import lsn
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
@@ -35,11 +37,18 @@ def step_aside(view: ReadView) -> Plan:
     timeout, back = view.settings.stop_timeout, request.restored_to
     chosen = takeover.chosen(view)
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
-    stop = replace(stop, optional=request.switchover and not back)
+    stop = replace(stop, optional=request.switchover and not back, firm=bool(view.settings.primary_stop_timeout))
+    if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
+        stop = replace(stop, longest_replay=math.inf)
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")
     return Plan(effects, view.memory.put(Handover(chosen)), reason=reason)
+
+
+def cancel_preparation(view: ReadView) -> Plan:
+    """Reconciliation, and the end of a job that may wait long for a checkpoint or for the candidate."""
+    return reconcile.add(reconcile.leading(view), CancelJob("the switchover is no longer requested"))
 
 
 def switch_to_preferred(view: ReadView) -> Plan:

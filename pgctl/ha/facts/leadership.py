@@ -20,7 +20,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion
-from pgctl.ha.types.jobs import Promote, StartPrimary
+from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import ReadView, View, with_reading
 from pgctl.ha.vacancy import Vacancy
@@ -133,6 +133,19 @@ def switchover_failed(view: ReadView) -> bool:
     is_switchover = server_facts.handing_over(view) and request is not None and request.switchover
     wal_arrives = server_facts.cleanly_stopped(view) and candidate_expected(view)
     return is_switchover and server_facts.server_down(view) and not wal_arrives
+
+
+@fact("a switchover is being prepared that is no longer requested", "no outdated switchover is being prepared")
+def preparation_outdated(view: ReadView) -> bool:
+    job = view.running.job if view.running is not None else None
+    is_preparing = isinstance(job, Stop) and job.optional and not job.to_partner and not view.busy
+    request = view.cluster.failover_request
+    return is_preparing and view.leads and server_facts.primary(view) and (request is None or not request.switchover)
+
+
+@fact("this member is asked to take over, and has much WAL to replay", "no handover waits for the replay here")
+def replay_awaited(view: ReadView) -> bool:
+    return asked_to_lead(view) and bool(replay.steps(view.server.lsn, view.server.replay_lsn))
 
 
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)

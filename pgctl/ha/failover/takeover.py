@@ -111,8 +111,15 @@ def refusal(view: ReadView) -> str | None:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
         return f"{view.me} is the leader already"
-    if view.ended is not None and view.ended.not_begun and isinstance(view.ended.job, Stop):
-        return view.ended.message
+    ended = view.ended
+    # A failover is not refused for the switchover that it has replaced.
+    if (
+        ended is not None
+        and ended.not_begun
+        and isinstance(ended.job, Stop)
+        and (request.switchover or not ended.job.optional)
+    ):
+        return ended.message
     at = request.scheduled_at
     waited = view.since(view.recall(DueRequest).since)
     if at is not None and view.wall - waited - at.timestamp() > 1.5 * view.settings.loop_wait:

@@ -5,7 +5,7 @@ reinitialization. It rewinds or replaces data that can no longer follow. An oper
 """
 
 from pgctl.ha.actions import data, lead
-from pgctl.ha.facts import cluster, server
+from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -46,6 +46,12 @@ FOLLOW = (
         "follow.82",
         "replay waits for a query, and commits wait for a standby: end the query",
         [server.replay_blocked, server.commits_need_replay],
+        lead.unblock_replay,
+    ),
+    rule(
+        "follow.83",
+        "replay waits for a query, and a switchover to this member waits for replay: end the query",
+        [server.replay_blocked, leadership.replay_awaited],
         lead.unblock_replay,
     ),
     rule("follow.90", "another member is the leader: follow it", [], lead.follow),

@@ -71,6 +71,12 @@ JOB = (
         ],
         switchover.hand_over,
     ),
+    rule(
+        "job.28",
+        "the switchover that is being prepared was withdrawn, or replaced by a failover: cancel its preparation",
+        [leadership.preparation_outdated],
+        switchover.cancel_preparation,
+    ),
     local_rule(
         "job.30",
         "a forced reinitialize is requested: interrupt the job",

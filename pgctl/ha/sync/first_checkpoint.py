@@ -39,6 +39,13 @@ def is_due(view: ReadView) -> bool:
     return is_outstanding(view) and not _standby_comes_first(view)
 
 
+def restartpoint_is_in_the_way(view: View) -> bool:
+    """Returns whether this standby could not turn on the waiting for standbys if it were promoted now."""
+    server = view.server
+    is_off = view.settings.synchronous and server.phase is Phase.STANDBY and not server.sync_names
+    return is_off and not server.checkpointer_idle and server.version >= _ALWAYS_LOOKS_BUSY_BEFORE
+
+
 def _standby_comes_first(view: ReadView) -> bool:
     evidence = view.recall(SyncEvidence)
     commits_wait = bool(evidence.names) and (evidence.switched_on or evidence.wal_mark is not None)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
-from pgctl.model.holdups import CHECKPOINT_WITHIN
+from pgctl.model.holdups import CHECKPOINT_WITHIN, LONGEST_REPLAY
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import State
 from pgctl.model.permission import Permission
@@ -154,6 +154,8 @@ class Restart(Job, name="restart", owns=Owns.SERVER, event="restart", state=Stat
     timeout: float = 300
     stop_timeout: float = 300
     """The part of it for the stop. After that the server is stopped immediately, and killed."""
+    firm: bool = False
+    """See `Stop.firm`."""
     at_once: bool = False
     """It serves no clients: if it runs at all, it is stopped immediately."""
 
@@ -186,7 +188,12 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     """It is for a switchover, which is given up rather than keep clients waiting."""
     candidate: str = ""
     """The member that is to get all WAL."""
+    to_partner: bool = False
+    """The candidate is a member of another cluster."""
+    longest_replay: float = LONGEST_REPLAY
     timeout: float = 0
+    firm: bool = False
+    """An operator has set the timeout of this planned stop, so it also ends a shutdown checkpoint that makes progress."""
 
     @property
     def serves_at_first(self) -> bool:

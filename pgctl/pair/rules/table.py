@@ -76,7 +76,9 @@ def stop_for_partner(view: ReadView) -> Plan:
         handover=True,
         optional=True,
         candidate=pair.leader,
+        to_partner=True,
         timeout=view.settings.stop_timeout,
+        firm=bool(view.settings.primary_stop_timeout),
     )
     return Plan((*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop)), reason=f"for {pair.partner}")
 

@@ -22,6 +22,7 @@ from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process.progress import STARTUP, ProgressDeadline
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments
 from pgctl.primitives.errors import ServerError
@@ -88,14 +89,15 @@ def _write_signal_file(instance: Instance) -> None:
 
 def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Callable[[], None]) -> None:
     late = instance.after(_HELD_UP)
+    stall = ProgressDeadline(instance, STARTUP, deadline, "replaying the rest of the WAL")
     while not controldata.is_in_production(instance):
         if postmasters.find(instance) is None:
             raise ServerError("the server ended while it was being promoted", hint="Read the server log.")
-        if instance.clock.now() >= deadline:
+        if stall.has_passed():
             raise ServerError(
                 "the server did not leave recovery before the deadline",
                 detail="the promotion was requested: it may still be promoted",
-                hint="Read the server log: replay of much WAL, or a restore_command, can take long.",
+                hint="Read the server log: replay makes no progress, as when a restore_command hangs.",
             )
         if instance.clock.now() >= late:
             held_up()

@@ -303,10 +303,12 @@ def stop(
     postmaster: Postmaster | None = None,
     meanwhile: Callable[[], None] = run.ignore,
     on_closed: Callable[[], None] = run.ignore,
+    has_stalled: Callable[[], bool] = run.never,
 ) -> None:
     """Signals this postmaster or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError.
 
     `on_closed` is called once, when it has acted on the signal or is gone. The sessions of one that hangs still commit.
+    The stop is forced at the deadline, or once it `has_stalled`.
     """
     postmaster = postmaster or find(instance)
     if postmaster is None or (fd := open_fd(postmaster)) is None:
@@ -321,12 +323,15 @@ def stop(
             on_closed()
         meanwhile()
 
+    def is_overdue() -> bool:
+        return has_stalled() or (deadline is not None and instance.clock.now() >= deadline)
+
     if mode is not StopMode.IMMEDIATE and _recovers_from_crash(instance, postmaster):
         log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
         mode = StopMode.IMMEDIATE
     try:
         _send(fd, SIGNALS[mode])
-        if _wait_for_exit(instance, fd, deadline, on_safe, watch):
+        if _wait_for_exit(instance, fd, is_overdue, on_safe, watch):
             return
         log.warning("the server did not stop before the deadline: an immediate stop follows")
         _send(fd, signal.SIGQUIT)
@@ -373,16 +378,16 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
 def _wait_for_exit(
     instance: Instance,
     fd: int,
-    deadline: Instant | None,
+    is_overdue: Callable[[], bool],
     on_safe: Callable[[ControlData], None] | None,
     meanwhile: Callable[[], None],
 ) -> bool:
-    """Waits for the exit; False if the deadline passes. Calls `on_safe` at most once. Raises ServerError if cancelled."""
+    """Waits for the exit; False if it is overdue. Calls `on_safe` at most once. Raises ServerError if cancelled."""
     last = controldata.content(instance)
     while not exited(fd, _SLICE_MS):
         if instance.cancelled():
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
-        if deadline is not None and instance.clock.now() >= deadline:
+        if is_overdue():
             return False
         meanwhile()
         if on_safe is not None and (content := controldata.content(instance)) != last:

@@ -25,6 +25,7 @@ from pgctl.postgresql.config import last_run, recovery_target
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.operations import (
     bootstrap,
+    checkpoint,
     clone,
     host_files,
     reclone,
@@ -50,6 +51,7 @@ from pgctl.postgresql.process import (
 )
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process.callbacks import Callbacks
+from pgctl.postgresql.process.progress import CHECKPOINTER, ProgressDeadline
 from pgctl.postgresql.run import Cancelled, Progress
 from pgctl.postgresql.server import divergence, poolers, transitions
 from pgctl.postgresql.server.configuration import Configuration
@@ -374,9 +376,10 @@ class Server:
     def checkpoint(self, *, deadline: Instant) -> bool:
         """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short.
 
-        Returns False if it still runs at the deadline. Another failure is only logged.
+        The deadline starts over whenever the checkpoint makes progress. Returns False if it passes. Another failure is
+        only logged.
         """
-        return not self.is_running() or queries.checkpoint_before_stop(self.configured(), deadline)
+        return not self.is_running() or checkpoint.before_stop(self.configured(), deadline)
 
     def stop(
         self,
@@ -388,11 +391,13 @@ class Server:
         on_closed: Callable[[], None] = run.ignore,
         meanwhile: Callable[[], None] = run.ignore,
         drain: bool = False,
+        patient: bool = False,
     ) -> ControlData | None:
         """Stops the server, if it runs, and returns the content of pg_control. Raises ServerError.
 
         When the deadline passes an immediate stop follows, and five seconds later SIGKILL for all its processes. Without a
-        deadline it waits until the server is gone or the job is cancelled.
+        deadline it waits until the server is gone or the job is cancelled. With `patient` the deadline starts over
+        whenever the shutdown checkpoint makes progress.
 
         `before_signal` is called after the operator's before_stop script, and may raise to leave the server running.
         `on_closed` is called when the server begins to disconnect its clients. `on_safe` is called once the shutdown
@@ -411,9 +416,16 @@ class Server:
         if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
             on_closed()
             postmasters.drain(self._instance)
-            postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
-        else:
-            postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed)
+            on_closed = run.ignore
+        has_stalled: Cancelled = run.never
+        if patient and deadline is not None:
+            has_stalled = ProgressDeadline(
+                self._instance, CHECKPOINTER, deadline, "waiting for the server to stop"
+            ).has_passed
+            deadline = None
+        postmasters.stop(
+            self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed, has_stalled=has_stalled
+        )
         self._state.problem = ""
         return controldata.read(self._instance)
 
@@ -459,7 +471,8 @@ class Server:
         """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
 
         `lsn` is how far its WAL is known to go. `held_up` is called now and then while replay takes long. `on_open` is
-        called as soon as the server has left recovery, before the work that clients need not wait for.
+        called as soon as the server has left recovery, before the work that clients need not wait for. The deadline
+        starts over whenever replay makes progress.
 
         Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
         `detail` says what happened.
@@ -567,7 +580,7 @@ class Server:
         timeline = rewind_source.check(self.configured(conf), source)
         before()
         if self.is_running():
-            self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)))
+            self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)), patient=True)
         self.require(Operation.REWIND)
         host_files.save(self.configured(conf))
         full_disk.free_wal(self._instance, conf.member_slots)

@@ -301,7 +301,7 @@ class Connection:
         """
         if self.closed:
             raise NoAnswer("the connection to the server is closed")
-        if not self._turn.acquire(timeout=max(0.0, deadline - self._clock.now())):
+        if not self._turn.acquire(timeout=min(max(0.0, deadline - self._clock.now()), threading.TIMEOUT_MAX)):
             raise NoAnswer("another query has not been answered yet")
         try:
             self._execute(sql, parameters)

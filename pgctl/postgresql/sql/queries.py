@@ -1,6 +1,5 @@
 """SQL statements, and their rows as values. Opens a connection only where a function runs a single statement."""
 
-import logging
 from collections.abc import Mapping
 from typing import Any
 
@@ -11,10 +10,7 @@ from pgctl.model.server import Phase, Positions, Slot, WalSender
 from pgctl.model.values import json_values
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, wraparound
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
-
-log = logging.getLogger(__name__)
 
 IDLE_CHECKPOINTER = (None, "CheckpointerMain", "CheckpointWriteDelay")
 """The wait events of a checkpointer that can read its configuration. None means that this role may not see them.
@@ -206,30 +202,6 @@ def read_activity(instance: Instance, deadline: Instant) -> str:
         return "".join(str(line) for (line,) in conn.rows(_ACTIVITY, None, deadline))
 
 
-def checkpoint_before_stop(instance: Instance, deadline: Instant) -> bool:
-    """Checkpoints while the server still works, so that the one at shutdown is short. A failure is only logged.
-
-    Clients write much during a long checkpoint, so another one follows it. Returns False if one still runs at the deadline.
-    """
-
-    def look() -> None:
-        if instance.cancelled():
-            raise ServerError("the checkpoint was cancelled")
-
-    begun: Instant | None = None
-    try:
-        with connection.local(instance, "checkpoint", deadline) as conn:
-            for _ in range(_CHECKPOINTS):
-                begun = instance.clock.now()
-                conn.rows("CHECKPOINT", None, deadline, every=_LOOK_AGAIN, meanwhile=look)
-                if instance.clock.now() - begun < _SHORT:
-                    break
-    except ServerError as error:
-        log.warning("no checkpoint before the stop: %s", error)
-        return begun is None or instance.clock.now() < deadline
-    return True
-
-
 _ACTIVITY = """
 SELECT 'a backup runs: process ' || pid FROM pg_stat_replication WHERE state = 'backup'
 UNION ALL
@@ -240,8 +212,5 @@ UNION ALL
 SELECT 'a transaction of process ' || pid || ' runs since ' || date_trunc('second', xact_start) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND xact_start < clock_timestamp() - interval '10 s'
 LIMIT 1"""
-_LOOK_AGAIN = Seconds(0.1)
-_CHECKPOINTS, _SHORT = 3, 2.0
-"""Checkpoints are repeated up to this many times, until one takes less than this many seconds."""
 STATEMENT_TIMEOUT = Seconds(2.0)
 """The limit for statements on the connection that `probe` keeps."""

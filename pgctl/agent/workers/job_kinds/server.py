@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 
+from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import CopySlots, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.model import holdups
@@ -13,6 +14,7 @@ from pgctl.model.events import LostWal
 log = logging.getLogger(__name__)
 
 PROMOTE_WITHIN = 300.0
+"""Seconds for which the replay before a promotion may make no progress."""
 
 
 def start_standby(steps: Steps, job: StartStandby) -> str:
@@ -35,14 +37,20 @@ def restart(steps: Steps, job: Restart) -> str:
     if not job.at_once:
         if job.primary:
             steps.leave_server_to_rules()
-        steps.prepare_stop(max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
+        planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
     with steps.clients_waiting(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
             steps.stop_at_once()
         else:
             within = min(job.timeout, job.stop_timeout)
-            steps.shut_down(within, steps.ending_holdups(), drain=not job.primary, before_signal=steps.take_server_back)
+            steps.shut_down(
+                within,
+                steps.ending_holdups(),
+                drain=not job.primary,
+                patient=not job.firm,
+                before_signal=steps.take_server_back,
+            )
     steps.tell_step("waiting for the server to start")
     if job.primary:
         steps.start_primary(steps.later_conf() or job.conf, deadline)
@@ -61,7 +69,15 @@ def stop(steps: Steps, job: Stop) -> str:
     if job.checkpoint:
         if job.handover:
             steps.leave_server_to_rules()
-        steps.prepare_stop(job.checkpoint_timeout, optional=job.optional)
+        if job.optional:
+            steps.warm_candidates([job.candidate], steps.cancelled, steps.tell_step)
+        planned_stop.prepare(
+            steps,
+            job.checkpoint_timeout,
+            optional=job.optional,
+            candidate="" if job.to_partner else job.candidate,
+            longest_replay=job.longest_replay,
+        )
     if job.keep:
         server.keep_data()
     with steps.clients_waiting(job.handover):
@@ -72,6 +88,7 @@ def stop(steps: Steps, job: Stop) -> str:
             on_closed=steps.cut_off,
             on_safe=lambda _: steps.wake(),
             meanwhile=_ending_holdups(steps, job),
+            patient=job.checkpoint and not job.firm,
         )
     return f"state={control.state!r}" if control else ""
 

@@ -6,18 +6,19 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
-from pgctl.agent.workers.poolers import TRANSACTIONS_WITHIN, PoolerWorker
+from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model import holdups
 from pgctl.model.events import LostWal
 from pgctl.model.member import State
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
-from pgctl.primitives.units import Instant, Seconds, show_seconds
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -26,8 +27,6 @@ STANDBY_WITHIN = 30.0
 _CLEAR_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
 _COUNT_WITHIN = 10.0
-_BRIEFLY = 1.0
-"""Seconds for open transactions to end, where no pooler would keep their clients waiting."""
 _AGAIN = Seconds(0.05)
 
 
@@ -45,6 +44,8 @@ class Steps:
     may_write: Callable[[], bool]
     wake: Callable[[], None]
     publish_promotion: Callable[[Instant], None] = lambda now: None
+    warm_candidates: Callable[[list[str], Callable[[], bool], Callable[[str], None]], None] = lambda *_: None
+    ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, False)
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
     later_conf: Callable[[], ServerConfig | None] = lambda: None
@@ -81,8 +82,15 @@ class Steps:
 
     def tell_step(self, step: str) -> None:
         """Names what a planned operation waits for now. The command that requested it shows that."""
-        self.tell(step)
-        self.wake()
+        earlier = []
+
+        def told(state: JobState) -> JobState:
+            earlier.append(state.message)
+            return replace(state, message=step)
+
+        self.change(told)
+        if earlier != [step]:
+            self.wake()
 
     def tell_state(self, of_member: State) -> None:
         self.change(lambda job: replace(job, state=of_member))
@@ -113,7 +121,7 @@ class Steps:
     def end_replay_blockers(self) -> None:
         """Ends the sessions that hold up a promotion. A failure does not stop the job, which asks again."""
         with suppress(ServerError):
-            self._note_disconnected(self.server.end_replay_blockers(), "the promotion")
+            self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
     def ending_slow_receivers(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
         """What to call during a shutdown, so that no receiver of WAL holds up its checkpoint.
@@ -125,7 +133,7 @@ class Steps:
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
-        return lambda: self._note_disconnected(watch(), "the shutdown")
+        return lambda: self.note_disconnected(watch(), "the shutdown")
 
     def ending_holdups(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
         """For a server that starts again: as `ending_slow_receivers`, and ends what holds it up after that checkpoint.
@@ -137,11 +145,11 @@ class Steps:
 
         def end() -> None:
             receivers()
-            self._note_disconnected(last(), "the shutdown")
+            self.note_disconnected(last(), "the shutdown")
 
         return end
 
-    def _note_disconnected(self, clients: tuple[str, ...], held_up: str) -> None:
+    def note_disconnected(self, clients: tuple[str, ...], held_up: str) -> None:
         def noted(state: JobState) -> JobState:
             new = tuple(client for client in clients if client not in state.disconnected)
             for client in new:
@@ -191,45 +199,13 @@ class Steps:
 
     # --- stopping -----------------------------------------------------------------------------------------------------
 
-    def prepare_stop(self, checkpoint_within: float, *, optional: bool) -> None:
-        """Does what is slow about a stop while clients still write: the checkpoint, and the end of long transactions.
-
-        If that does not end, a stop would take as long. Raises NotBegun then, if the stop is `optional`.
-        """
-        deadline = self.after(checkpoint_within)
-        self.tell_step("waiting for a checkpoint; clients continue")
-        finished = self.server.checkpoint(deadline=deadline)
-        if optional and finished and self._end_transactions():
-            self.tell_step("waiting for another checkpoint; clients continue")
-            finished = self.server.checkpoint(deadline=deadline)
-        if optional and not finished:
-            raise NotBegun(
-                f"the server was left running: its checkpoint did not end within {show_seconds(checkpoint_within)}",
-                hint="Writes would wait as long. Try again when less is written, or look at its disk.",
-            )
-
-    def _end_transactions(self) -> bool:
-        """Returns whether there were long ones. Raises NotBegun."""
-        self.tell_step("waiting for open transactions; clients continue")
-        try:
-            ended = self.server.end_transactions(TRANSACTIONS_WITHIN if self.server.poolers else _BRIEFLY)
-        except ServerError as error:
-            log.info("could not end the open transactions before the stop: %s", error)
-            return False
-        self._note_disconnected(ended.terminated, "the shutdown")
-        if ended.stuck:
-            raise NotBegun(
-                f"the server was left running: {holdups.show(ended.stuck)} does not end when it is terminated",
-                hint="Writes would wait for it. Try again once it is gone; `kill -9` ends it, with a crash recovery.",
-            )
-        return bool(ended.terminated)
-
     def shut_down(
         self,
         within: float,
         meanwhile: Callable[[], None] = lambda: None,
         *,
         drain: bool = False,
+        patient: bool = True,
         before_signal: Callable[[], None] = lambda: None,
     ) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
@@ -240,6 +216,7 @@ class Steps:
             on_closed=self.cut_off,
             meanwhile=meanwhile,
             drain=drain,
+            patient=patient,
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:

@@ -1,0 +1,33 @@
+"""Runs checkpoints while the server still works, so that the one at its shutdown is short."""
+
+import logging
+import math
+
+from pgctl.model import holdups
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import progress
+from pgctl.postgresql.process.progress import ProgressDeadline
+from pgctl.postgresql.sql import connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+log = logging.getLogger(__name__)
+
+
+def before_stop(instance: Instance, deadline: Instant) -> bool:
+    """See `Server.checkpoint`. Clients write much during a long checkpoint, so others follow while they get shorter."""
+    stall = None
+    try:
+        with connection.local(instance, "checkpoint", deadline) as conn:
+            stall = ProgressDeadline(instance, progress.CHECKPOINTER, deadline, holdups.CHECKPOINT_STEP)
+            conn.cancelled = lambda: instance.cancelled() or stall.has_passed()
+            durations: list[float] = []
+            while holdups.is_worth_repeating(durations):
+                begun = instance.clock.now()
+                conn.rows("CHECKPOINT", None, Instant(math.inf))
+                durations.append(instance.clock.now() - begun)
+    except ServerError as error:
+        has_stalled = stall is not None and stall.has_passed()
+        log.warning("no checkpoint before the stop: %s", "it makes no progress" if has_stalled else error)
+        return not has_stalled
+    return True
