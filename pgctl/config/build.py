@@ -307,7 +307,7 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         method = "initdb"
     initdb = section.get("initdb")
     return BootstrapSection(
-        dcs=settings.plain_numbers(reader.section("bootstrap.dcs")) if "dcs" in section else settings.NEW_CLUSTER,
+        dcs=settings.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings.NEW_CLUSTER,
         method=method,
         methods=methods,
         initdb=tuple({key: value} for key, value in initdb.items())

@@ -371,6 +371,12 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     return tuple(sentences)
 
 
+def of_new_cluster(document: Mapping[str, object]) -> Mapping[str, object]:
+    """Returns the first settings of a cluster with this `bootstrap.dcs`. A synchronous one gets `failover_on_crash`."""
+    defaults = {"failover_on_crash": True} if read(document)[0].synchronous else {}
+    return {**defaults, **plain_numbers(document)}
+
+
 def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     """The document with bare numbers for sizes and durations with a unit, so that every member reads the same.
 

@@ -53,7 +53,7 @@ promise  b 12  [slots c:0/50]                  to whom, seconds left, with what 
 promise  unknown 5                             an agent that began so long ago
 round  agreed b,c  refused d                   what members answered to this one, which leads without the DCS
 activity none  |  activity 'a backup runs'      what a stop of the primary would cut short
-memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-failed  rebuilds 3  former a  fence armed
+memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-failed 3  rebuilds 3  former a  fence armed
         fit b for 400                               the preferred leader, and for how long it could have led
         awaiting 20  gave-up 3                      for how long a race has waited; when it released the lock
         known 9                                     for how long the DCS has not known the cluster, which it knew
@@ -691,7 +691,7 @@ def memory(draft: Draft, words: Words) -> None:
     def ahead(name: str) -> Instant | None:
         return None if (seconds := words.number(name)) is None else Instant(NOW + seconds)
 
-    retry_at, rewind_failed, claimed = ahead("retry"), words.flag("rewind-failed"), ago("claimed")
+    retry_at, rewind_failed, claimed = ahead("retry"), words.number("rewind-failed") or 0, ago("claimed")
     told_of = None if words.flag("stopped") else (7, 1.0) if words.flag("earlier") else (99, 1.0)
     draft.memory = draft.memory._replace(fence_armed={"armed": True, "open": False, "": None}[words.value("fence")]).put(
         Vacancy(ago("leaderless"), words.value("former") or None, (), ahead("keys-lost"), ago("awaiting"), ago("unready")),

@@ -278,11 +278,13 @@ def stop_stuck(view: ReadView) -> Plan:
     return replace(plan, memory=view.memory.put(view.recall(Downtime)._replace(giving_way=True)), reason=reason)
 
 
-def end_recovery(view: View) -> Plan:
+def end_recovery(view: ReadView) -> Plan:
     """Kills a server in crash recovery. A stop would wait for its disk. The next cycle finds it down, and gives way."""
     assert view.server.postmaster is not None
     cancelled = (CancelJob("another member can take over"),) if view.running is not None else ()
-    return Plan((*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED)
+    return Plan(
+        (*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED, reason=crash_recovery.why_give_way(view) or ""
+    )
 
 
 def cancel_to_give_way(view: ReadView) -> Plan:

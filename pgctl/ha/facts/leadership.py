@@ -289,7 +289,8 @@ def candidate_available(view: ReadView) -> bool:
 )
 def recovery_too_slow(view: ReadView) -> bool:
     another_job_runs = view.busy and view.running is not None and not isinstance(view.running.job, StartPrimary)
-    return view.server.postmaster is not None and not another_job_runs and crash_recovery.failover_is_better(view)
+    is_recovering = view.server.running and view.server.postmaster is not None
+    return is_recovering and not another_job_runs and crash_recovery.failover_is_better(view)
 
 
 def _candidates(view: ReadView) -> tuple[str, ...]:

@@ -263,6 +263,12 @@ class FakeServer(Server):
             timeline=1,
         )
 
+    def has_died(self, postmaster) -> bool:
+        return False
+
+    def request_checkpoint(self, budget: Seconds) -> None:
+        pass
+
     def postmaster_fd(self) -> int | None:
         return None
 
@@ -354,6 +360,7 @@ class FakeServer(Server):
         on_closed: Callable[[], None] = lambda: None,
         meanwhile: Callable[[], None] = lambda: None,
         drain: bool = False,
+        patient: bool = False,
     ) -> ControlData | None:
         before_signal()
         on_closed()

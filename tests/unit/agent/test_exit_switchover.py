@@ -1,5 +1,6 @@
 """A leader's agent that is told to end: whom it asks to take over, and when it waits for nobody."""
 
+import threading
 from dataclasses import replace
 from typing import Any
 
@@ -9,10 +10,11 @@ from pgctl.agent import exit_switchover
 from pgctl.agent.exit_switchover import LONGEST, ExitSwitchover
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.types.effects import ReadCluster
+from pgctl.ha.types.jobs import Stop
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant, Seconds
-from tests.unit.agent.fakes import FakeAgent
+from tests.unit.agent.fakes import FakeAgent, eventually
 
 
 class EndingLeader(FakeAgent):
@@ -63,7 +65,21 @@ def test_a_refusal_is_told_and_ends_the_wait(caplog: pytest.LogCaptureFixture) -
     assert "no good candidates" in caplog.text
 
 
-def test_it_waits_no_longer_than_service_managers_do() -> None:
+def test_it_waits_for_a_checkpoint_as_long_as_that_makes_progress() -> None:
+    leader = EndingLeader("b")
+    leader.command()
+    release = leader.server.holds["checkpoint"] = threading.Event()
+    jobs = leader.services.jobs
+    jobs.start(Stop(checkpoint=True, handover=True))
+    assert eventually(lambda: "checkpoint" in leader.server.calls)
+    leader.clock.time = jobs.progressed_at = leader.clock.time + 10 * LONGEST
+    assert not leader.exit_switchover.done()
+    leader.clock.time += LONGEST
+    assert leader.exit_switchover.done()
+    release.set()
+
+
+def test_it_does_not_wait_long_without_progress() -> None:
     leader = EndingLeader("b")
     leader.command()
     leader.clock.time = Instant(leader.clock.time + LONGEST)

@@ -87,7 +87,8 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
             if catch_up.is_done:
                 return
             if catch_up.is_in_vain:
-                return _accept_backlog(candidate, catch_up, longest_replay)
+                _accept_backlog(candidate, catch_up, longest_replay)
+                return
             if not announced or sample.backlog < announced / 2:  # the command prints each new text
                 announced = sample.backlog
             steps.tell_step(f"waiting until {candidate} has replayed {show_bytes(announced)} of WAL; clients continue")
