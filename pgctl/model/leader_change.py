@@ -19,6 +19,7 @@ _STOP_REASONS = {
     "lead.20 cut.20": "its agent could not renew the leader lock in time",
     "lead.15": "the required watchdog could not be used ({why})",
     "lead.25 lead.27 follow.16": "it no longer served clients ({why})",
+    "lead.28 job.24": "it had crashed, and a failover was quicker than its recovery",
     "lead.30": "it did not answer, or did not start in time",
     "follow.15 standby_lead.30": "it did not answer",
     "lame.03": "its data might have been stale",

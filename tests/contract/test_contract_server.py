@@ -354,13 +354,15 @@ def test_a_timeline_that_turns_out_to_be_real_is_followed(pair: tuple[Member, Me
     assert left.read_text() != reserved_timelines.TEXT
 
 
-def test_the_first_checkpoint_after_promotion_hurries(pair: tuple[Member, Member]) -> None:
+def test_the_first_checkpoint_after_promotion_hurries_on_request(pair: tuple[Member, Member]) -> None:
     """PostgreSQL itself would take up to 4.5 minutes for it, and whoever is to be rewound would wait."""
     alpha, beta = pair
     alpha.sql("CREATE TABLE public.t AS SELECT n, repeat('x', 500) FROM generate_series(1, 60000) n")
     assert beta.caught_up(alpha)
     alpha.server.kill()
     beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
+    assert beta.look().checkpoint_timeline == 1  # a rule chooses the moment
+    beta.server.request_checkpoint(Seconds(60))
     until = soon()
     while beta.look().checkpoint_timeline != 2 and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
