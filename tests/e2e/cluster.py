@@ -81,7 +81,7 @@ class Cluster:
     ) -> None:
         self.head_start = head_start
         self.clock = SystemClock()
-        plain = {"failsafe_mode": False, "synchronous_mode": False, "failover_on_crash": False}
+        plain = {"failsafe_mode": False, "synchronous_mode": False}
         self.plan = replace(_reserved(plans.new(directory, nodes, dcs)), dcs_settings={**plain, **settings})
         if bin_dir:
             self.plan = replace(self.plan, bin_dir=bin_dir)

@@ -163,6 +163,7 @@ def settings(plan: Plan) -> dict[str, object]:
     """The cluster-wide settings that the new cluster gets."""
     own: dict[str, object] = {
         **NEW_CLUSTER,
+        "failover_on_crash": False,  # so that the quick start goes the same way on a slow machine
         "maximum_lag_on_failover": 1048576,
         "postgresql": {
             "use_pg_rewind": True,
