@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from tests.e2e.test_e2e_holdups import synchronous
-from tests.signals import send
+from tests.signals import send_all
 
 pytestmark = pytest.mark.e2e
 PID = "SELECT pid FROM pg_stat_activity WHERE backend_type = '{}'"
@@ -24,9 +24,9 @@ def test_a_busy_primary_that_crashes_is_replaced_and_rewound(build):
     cluster.wait_replayed(leader)
     cluster.wait_published(leader, standby)
     for (sender,) in cluster.query(leader, PID.format("walsender")):
-        send(sender, signal.SIGSTOP)
+        send_all([sender], signal.SIGSTOP)
     cluster.query(leader, "SET synchronous_commit = local; CREATE TABLE unsent ()")
-    send(cluster.server(leader).pid, signal.SIGKILL)
+    send_all([cluster.server(leader).pid], signal.SIGKILL)
 
     assert cluster.wait_leader(other_than=leader) == standby
     cluster.wait_healthy()
@@ -40,14 +40,14 @@ def test_clients_write_while_a_switchover_waits_for_replay(build):
     leader = cluster.leader()
     (standby,) = cluster.replicas()
     ((startup,),) = cluster.query(standby, PID.format("startup"))
-    send(startup, signal.SIGSTOP)
+    send_all([startup], signal.SIGSTOP)
     try:
         cluster.query(leader, "CREATE TABLE batch AS SELECT generate_series(1, 10000) AS n")
         command = cluster.begin("switchover", "--candidate", standby, "--force")
         cluster.wait("the wait for replay", lambda: "has replayed" in str(cluster.api_document(leader, "/explain")))
         cluster.query(leader, "INSERT INTO batch VALUES (0)")
     finally:
-        send(startup, signal.SIGCONT)
+        send_all([startup], signal.SIGCONT)
     output = command.communicate(timeout=60)
     assert command.returncode == 0, output
     assert cluster.query(standby, "SELECT count(*), pg_is_in_recovery() FROM batch") == [(10001, False)]
