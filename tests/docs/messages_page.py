@@ -84,7 +84,7 @@ EVENTS = (
     event("start", rule="lame.90", crashed=True, refused=Refused(0.4, 0.7)),
     *(event("start", "db3", rule=rule) for rule in ("cut.16", "down.70", "down.55", "down.67", "cut.50", "restored.70")),
     event("start", "db3", failed="the port 5432 is in use  hint: Stop the program that uses it."),
-    *stops("stop", "lead.30", "follow.15", "lame.03"),
+    *stops("stop", "lead.28", "lead.30", "follow.15", "lame.03"),
     event("restart", refused=_PAUSE, by=_ALICE),
     event("restart", "db3", rule="follow.70"),
     event("clone", "db3", source="db1"),

@@ -71,17 +71,17 @@ JOB = (
         ],
         switchover.hand_over,
     ),
-    rule(
-        "job.28",
-        "the switchover that is being prepared was withdrawn, or replaced by a failover: cancel its preparation",
-        [leadership.preparation_outdated],
-        switchover.cancel_preparation,
-    ),
     local_rule(
         "job.30",
         "a forced reinitialize is requested: interrupt the job",
         [jobs.reinit_forced, jobs.job_interruptible],
         lead.cancel_for_reinit,
+    ),
+    rule(
+        "job.37",
+        "the switchover that is being prepared was withdrawn, or replaced by a failover: cancel its preparation",
+        [leadership.preparation_outdated],
+        switchover.cancel_preparation,
     ),
     # This row and the next keep a feature's rule in `lead` or `follow` from starting its job a second time.
     rule(

@@ -93,3 +93,8 @@ def test_who_has_data_of_another_version_can_neither_take_over_nor_be_waited_for
     )
     assert RULES.facts["candidate_available"](view) == fit
     assert candidates.rivals(replace(view, cluster=leads._replace(leader=None))) == (("b",) if fit else ())
+
+
+def test_no_two_rules_of_the_core_or_its_features_share_an_id() -> None:
+    ids = [id for table in (RULES.guards, *RULES.tables.values()) for row in table for id in row.ids]
+    assert sorted(ids) == sorted(set(ids))
