@@ -215,6 +215,7 @@ def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
     until = instance.after(_ARCHIVED_WITHIN)
     with connection.remote(instance, leader, instance.section.superuser, until) as conn:
         segment = _switch_wal(conn, until)
+        last_before = None
         while True:
             archives, done, last = conn.row(_ARCHIVER, (segment,), until)
             if done:
@@ -222,6 +223,9 @@ def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
             if not archives:
                 log.warning("%s does not archive its WAL: the newest may be missing in the archive", leader.name)
                 return
+            if last != last_before:  # it works off a backlog
+                last_before = last
+                until = instance.after(_ARCHIVED_WITHIN)
             if instance.cancelled() or instance.clock.now() > until - 1:
                 break
             instance.clock.sleep(_AGAIN)

@@ -6,13 +6,15 @@ import re
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
 from pgctl.backup import contents, kinds, repository
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.inventory import Known
+from pgctl.backup.postgresql import wal_wait
+from pgctl.backup.postgresql.wal_wait import WalWait
 from pgctl.backup.repository import Repository
 from pgctl.config import distribution
 from pgctl.model import backup as backups
@@ -38,7 +40,9 @@ _FILE_WITHIN = 300.0
 _FULL_BELOW = 64 * 1024**2
 _REPORT_EVERY = 1.0
 """Seconds. pgBackRest prints a percentage for each file, and each report is a write to the DCS."""
-_PERCENT = re.compile(r" (?:backup|restore) file .* (\d+)(?:\.\d+)?%\)")
+_REPORT_FRACTION_AFTER = 60.0
+"""Seconds. One percent of a large database can take so long that the run would count as stuck."""
+_PERCENT = re.compile(r" (?:backup|restore|match|checksum resumed) file .* (\d+)(\.\d+)?%\)")
 _ARCHIVER = """
 SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
   coalesce((SELECT left(last_archived_wal, 24) FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$'), '')
@@ -62,6 +66,25 @@ def low_priority(instance: Instance) -> list[str]:
     return [word for each in words if shutil.which(each[0], path=instance.environment.get("PATH")) for word in each]
 
 
+class CopyProgress:
+    """Reports how far a backup or a restore is. Files that are only compared count too, as all are after a failover."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._percent = ""
+        self._reported_at = -math.inf
+
+    def read_line(self, line: str) -> None:
+        if match := _PERCENT.search(line):
+            percent, fraction = match.groups("")
+            is_new = percent != self._percent
+            now = self._instance.clock.now()
+            if now - self._reported_at >= (_REPORT_EVERY if is_new else _REPORT_FRACTION_AFTER):
+                self._percent = percent
+                self._reported_at = now
+                self._instance.progress(f"copying: {percent}{'' if is_new else fraction}%")
+
+
 @dataclass(frozen=True)
 class PgBackRest:
     """pgBackRest with the files in `directory`. Each method raises ServerError."""
@@ -71,6 +94,7 @@ class PgBackRest:
     directory: Path
     scratch_name: str = "scratch"
     """A clone has a name of its own, as it runs in another thread than backups and tests."""
+    on_line: run.Progress = run.ignore
 
     @classmethod
     def of(cls, instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> "PgBackRest":
@@ -141,7 +165,22 @@ class PgBackRest:
             f"--repo1-retention-full={math.ceil(retention / 86400)}",
             *(f"--annotation={name}={value}" for name, value in notes.items() if value),
         ]
-        self._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance))
+        tool = self
+        if "archive-timeout" not in self.repository.options:
+            words.append(wal_wait.OPTION)
+            tool = self._awaiting_wal()
+        tool._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance))
+
+    def _awaiting_wal(self) -> "PgBackRest":
+        """Returns a tool whose backup fails when it waits for WAL that does not come."""
+        wait = WalWait(self.instance.clock, lambda: contents.read_inventory(self.ask, self.read_current()))
+
+        def cancelled() -> bool:
+            if segment := wait.stuck_at():
+                raise self._failure([f"WAL segment {segment} was not archived, and the archive makes no progress"])
+            return self.instance.cancelled()
+
+        return replace(self, instance=replace(self.instance, cancelled=cancelled), on_line=wait.read_line)
 
     def annotate(self, label: str, name: str, value: str) -> None:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
@@ -185,15 +224,14 @@ class PgBackRest:
             raise ServerError("pgBackRest is not installed", hint=f"Install it on every member: {command}.")
 
         lines: list[str] = []
-        next_report = instance.clock.now()
+        progress = CopyProgress(instance)
 
         def report(line: str) -> None:
-            nonlocal next_report
+            self.on_line(line)
             if cwd is None:  # a question, whose whole answer counts
                 lines.append(line)
-            elif (percent := _PERCENT.search(line)) and instance.clock.now() >= next_report:
-                next_report = instance.after(_REPORT_EVERY)
-                instance.progress(f"copying: {percent[1]}%")
+            else:
+                progress.read_line(line)
 
         inherited = script_environment(instance.environment)  # pgBackRest would prefer its variables to the file
         environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}

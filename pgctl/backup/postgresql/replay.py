@@ -196,12 +196,17 @@ def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
 
 def _await_position(instance: Instance, lsn: int) -> None:
     """Waits until this member's own server has come as far as the test will, and so knows its tablespaces."""
-    sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn"
+    sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn, pg_last_wal_replay_lsn()"
+    replayed_before = None
     until = instance.after(_WITHIN)
     with suppress(ServerError), connection.local(instance, "backup", until) as conn:
         while not instance.cancelled():
-            if conn.row(sql, [lsns.show(Lsn(lsn))], until)[0]:
+            has_arrived, replayed = conn.row(sql, [lsns.show(Lsn(lsn))], until)
+            if has_arrived:
                 return
+            if replayed != replayed_before:
+                replayed_before = replayed
+                until = instance.after(_WITHIN)
             instance.clock.sleep(_AGAIN)
     raise Declined("its own server is behind the archive")
 

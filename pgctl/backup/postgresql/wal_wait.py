@@ -1,0 +1,53 @@
+"""Lets a backup wait for its WAL for as long as the archive makes progress.
+
+pgBackRest's own limit is a total of 60 s. A backup of many hours would fail at its very end if the archive lagged by more.
+Source: pgBackRest 2.45 and 2.59, backup.c and db.c.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+
+from pgctl.backup.inventory import Inventory
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+
+OPTION = "--archive-timeout=3600"
+"""It applies to each segment, and ends the wait for one that is missing between others."""
+_WITHOUT_PROGRESS = 60.0
+_EVERY = 10.0
+
+
+class WalWait:
+    def __init__(self, clock: Clock, read_inventory: Callable[[], Inventory]) -> None:
+        self._clock = clock
+        self._read_inventory = read_inventory
+        self._awaited = ""
+        self._reached = ""
+        self._progressed_at = 0.0
+        self._read_at = 0.0
+
+    def read_line(self, line: str) -> None:
+        """Takes each line of the backup's output. The line after the one that announces a wait ends it."""
+        announced = re.search(r"check archive for .*([0-9A-F]{24})$", line)
+        self._awaited = announced[1] if announced else ""
+        self._progressed_at = self._clock.now()
+        self._read_at = self._progressed_at
+
+    def stuck_at(self) -> str | None:
+        """Returns the awaited segment if the archive has stopped coming closer to it. Reads the archive now and then."""
+        if not self._awaited or self._clock.now() - self._read_at < _EVERY:
+            return None
+        with suppress(ServerError):  # which is no progress
+            self._note_progress(self._read_inventory())
+        self._read_at = self._clock.now()
+        return self._awaited if self._awaited and self._read_at - self._progressed_at >= _WITHOUT_PROGRESS else None
+
+    def _note_progress(self, inventory: Inventory) -> None:
+        end = max((name for name in inventory.files.ends if name[:8] <= self._awaited[:8]), default="")
+        reached = min(end, self._awaited)
+        if reached == self._awaited and inventory.read_time(reached):
+            self._awaited = ""
+        elif reached > self._reached:
+            self._reached = reached
+            self._progressed_at = self._clock.now()
