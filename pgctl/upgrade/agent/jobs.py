@@ -30,6 +30,7 @@ log = logging.getLogger(__name__)
 _PREPARE_WITHIN = 600.0
 _CLEAR_UP_WITHIN = 60.0
 _BUILD_WITHIN = 86400.0
+"""Seconds for one step that shows no progress, such as pg_upgrade, or counting the rows of one table."""
 _HAND_OVER_WITHIN = 5.0
 """Seconds for which clients wait at most for a new major version to receive all changes; then the old one continues."""
 
@@ -108,7 +109,7 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
         if job.returns:
             live_upgrade(server).empty_unlogged(job.first, steps.after(_PREPARE_WITHIN))
         server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
-        handover.approach(until)
+        handover.approach(steps.after(_BUILD_WITHIN))
         steps.take(Owns.SERVER)
         log.info("clients are disconnected for the switchover to %s", job.first.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)

@@ -14,6 +14,8 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
 from pgctl.upgrade.cli import major, post_upgrade
 
+_REMOVED_WITHIN = 305.0
+"""Seconds. An agent answers after 300 at the latest, and then continues to remove the data."""
 _POLL_INTERVAL = 5.0
 _PROGRESS_EVERY = 30.0
 """Seconds between two lines of progress. A terminal also shows the latest one."""
@@ -139,7 +141,7 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
-    results = member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
+    results = member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=_REMOVED_WITHIN)
     return [each.worded(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.") for each in results]
 
 

@@ -17,7 +17,7 @@ from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, read_host_report
 
 _AGENT_TIMEOUT = 305.0
-"""Seconds for an agent's answer. The agent's own limit is 120."""
+"""Seconds for an agent's answer. The agent's own limit is 300."""
 _QUERY_TIMEOUT = 60.0
 _FIRST = ("postgres", "template1")
 """The databases to try for the first session. An administrator may have dropped `postgres`."""

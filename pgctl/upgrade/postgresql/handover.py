@@ -2,10 +2,10 @@
 
 The long steps run while clients write: comparing the schema of all databases and the rows of all tables. Once writes
 have stopped, it waits for the last change, and `carried` copies the rest. Only the tables that kept differing are then
-compared again.
+compared again. While clients write, each table and each advance of the replication renews the deadline.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -57,28 +57,30 @@ class Handover:
 
     def compare(self, until: Instant) -> None:
         """Compares while clients write. Raises ServerError if the schemas differ."""
+        deadline = sessions.renewable(self.clock, until)
         meter = Meter(self.clock, self.report)
-        self._require_same_objects(until)
-        self._wait_for_changes(until, meter)
-        subscriber.confirm_at_once(self.first.values(), until)
+        self._require_same_objects(deadline())
+        self._wait_for_changes(deadline, meter)
+        subscriber.confirm_at_once(self.first.values(), deadline())
         meter.begin("refreshing materialized views")
-        self._views = carried.early(self.serving, self.first, until)
-        self._restless = {name: rows.tables(session, until) for name, session in self.first.items()}
-        self._require_same_numbers(until, meter)
+        self._views = carried.early(self.serving, self.first, deadline())
+        self._restless = {name: rows.tables(session, deadline()) for name, session in self.first.items()}
+        self._require_same_numbers(deadline(), meter)
         for _ in range(_COMPARISONS):
-            self._wait_for_changes(until)
-            self._restless = self._differing(until)
-        self._loaded = _loaded_at(next(iter(self.serving.values())), until)
+            self._wait_for_changes(deadline)
+            self._restless = self._differing(deadline())
+        self._loaded = _loaded_at(next(iter(self.serving.values())), deadline())
 
     def approach(self, until: Instant) -> None:
         """The last step while clients write: it spares them a pause that would fail. Raises ServerError."""
+        deadline = sessions.renewable(self.clock, until)
         for _ in range(_CHASES):
-            if self._read_stamps(until) != self._stamps:
-                self._require_same_objects(until)
+            if self._read_stamps(deadline()) != self._stamps:
+                self._require_same_objects(deadline())
             begun = self.clock.now()
-            self._wait_for_changes(until, Meter(self.clock, self.report))
+            self._wait_for_changes(deadline, Meter(self.clock, self.report))
             if self.clock.now() - begun < _CLOSE:
-                self._loaded = _loaded_at(next(iter(self.serving.values())), until)
+                self._loaded = _loaded_at(next(iter(self.serving.values())), deadline())
                 return
         raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
 
@@ -104,7 +106,7 @@ class Handover:
         while _loaded_at(one, until) == self._loaded:
             self.clock.sleep(_LOOK_AGAIN)
         publisher.end_clients(one, until)
-        self._wait_for_changes(until)
+        self._wait_for_changes(lambda: until)  # clients wait, so progress earns no more time
         sessions.refuse(_NEW, self.serving.items(), until, _LOST)
         if self._read_stamps(until) != self._stamps:
             self._compare_definitions(until)
@@ -142,11 +144,12 @@ class Handover:
 
     def _require_same_numbers(self, until: Instant, meter: Meter) -> None:
         """Compares the numbers of rows in large tables."""
-        caught_up = partial(self._wait_for_changes, until)
+        deadline = sessions.renewable(self.clock, until)
+        caught_up = partial(self._wait_for_changes, deadline)
         tables = [(name, table) for name, among in self._restless.items() for table in among]
         meter.begin("comparing", tables=len(tables), size=sum(table.bytes for _, table in tables))
         for name, table in tables:
-            same = partial(rows.same_number, self.serving[name], self.first[name], table, self.clock, caught_up, until)
+            same = partial(rows.same_number, self.serving[name], self.first[name], table, self.clock, caught_up, deadline())
             if table.large and not any(same() for _ in range(_COUNTS)):
                 raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
             meter.table_done(table.bytes)
@@ -158,9 +161,10 @@ class Handover:
         }
         return {name: tables for name, tables in found.items() if tables}
 
-    def _wait_for_changes(self, until: Instant, meter: Meter | None = None) -> None:
+    def _wait_for_changes(self, deadline: Callable[[], Instant], meter: Meter | None = None) -> None:
         """Waits until the new version has all that is committed by now. Its own agent reports if it has stopped."""
         (one, *_), meter = self.serving.values(), meter or Meter(self.clock)
+        until = deadline()
         goal: Lsn = publisher.end_of_log(one, until)
         begin = reached = publisher.confirmed(one, until) or 0
         meter.begin("catching up", size=max(0, goal - begin))
@@ -169,7 +173,10 @@ class Handover:
                 raise ServerError("the other version did not get all changes in time", hint="Read its server log.")
             meter.reach(reached - begin)
             self.clock.sleep(_LOOK_AGAIN)
-            reached = publisher.confirmed(one, until) or 0
+            confirmed = publisher.confirmed(one, until) or 0
+            if confirmed > reached:
+                reached = confirmed
+                until = deadline()
 
 
 def _loaded_at(conn: Connection, until: Instant) -> object:

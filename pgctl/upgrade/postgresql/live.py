@@ -197,17 +197,19 @@ class LiveUpgrade:
                 clock.sleep(_LOOK_AGAIN)
 
     def _analyze(self, until: Instant) -> None:
-        """Gathers statistics, and watches the apply workers meanwhile."""
+        """Gathers statistics, and watches the apply workers meanwhile. Each table renews the deadline."""
+        deadline = sessions.renewable(self.instance.clock, until)
         here, meter = self._here(until), self._meter()
         tables = {name: conn.rows(_TO_ANALYZE, None, until) for name, conn in sessions.each(here, until)}
         meter.begin("analyzing", tables=sum(map(len, tables.values())))
         with here("") as watched:
             watching = Watch(self.instance, watched)
-            for name, conn in sessions.each(here, until):
-                for (table,) in tables[name]:
-                    conn.rows(f"ANALYZE {table}", None, until, meanwhile=watching.poll)
-                    watching.poll()
-                    meter.table_done(0)
+            for database, names in tables.items():
+                with self._here(deadline())(database) as conn:
+                    for (table,) in names:
+                        conn.rows(f"ANALYZE {table}", None, deadline(), meanwhile=watching.poll)
+                        watching.poll()
+                        meter.table_done(0)
 
     def _meter(self) -> Meter:
         return Meter(self.instance.clock, self.report)

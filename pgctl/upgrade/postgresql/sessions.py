@@ -74,6 +74,12 @@ def patiently(clock: Clock, check: Callable[[], object]) -> None:
         clock.sleep(_LOOK_AGAIN)
 
 
+def renewable(clock: Clock, until: Instant) -> Callable[[], Instant]:
+    """Returns a function that gives each step of long work as much time as `until` leaves now."""
+    seconds = until - clock.now()
+    return lambda: Instant(clock.now() + seconds)
+
+
 def _own(instance: Instance, session: Connection, until: Instant) -> Connection:
     """Gives the session pgctl's settings, and lets its statements end with the job."""
     session.cancelled = instance.cancelled

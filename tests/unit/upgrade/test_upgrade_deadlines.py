@@ -1,0 +1,47 @@
+"""A handover waits for as long as the other version makes progress."""
+
+import pytest
+
+from pgctl.model import lsn as lsns
+from pgctl.primitives.errors import ServerError
+from pgctl.upgrade.postgresql.handover import Handover
+
+HOUR = 3600
+
+
+class Publisher:
+    """A session and its clock. The subscriber is 100 bytes behind, and confirms one in an hour, up to `reaches`."""
+
+    def __init__(self, reaches):
+        self.hours = 0
+        self.reaches = reaches
+
+    def now(self):
+        return self.hours * HOUR
+
+    def sleep(self, _seconds):
+        self.hours += 1
+
+    def rows(self, *_):
+        return [(lsns.show(min(self.hours, self.reaches)),)]
+
+    def row(self, *_):
+        return (lsns.show(100),)
+
+
+class WithoutSchema(Handover):
+    def _read_stamps(self, until):
+        return {}
+
+
+def test_catching_up_may_take_longer_than_the_deadline():
+    server = Publisher(reaches=100)
+    WithoutSchema(server, {"shop": server}, {}).approach(24 * HOUR)
+    assert server.hours == 100
+
+
+def test_the_deadline_counts_from_the_last_progress():
+    server = Publisher(reaches=50)
+    with pytest.raises(ServerError, match="did not get all changes"):
+        WithoutSchema(server, {"shop": server}, {}).approach(24 * HOUR)
+    assert server.hours == 50 + 25
