@@ -1,6 +1,8 @@
 """Reads a secret of Azure Blob Storage, in each of the forms that Azure's portal offers. Pure."""
 
 import re
+from contextlib import suppress
+from datetime import UTC, datetime
 from typing import NamedTuple
 from urllib.parse import parse_qs
 
@@ -48,6 +50,17 @@ def read(text: str) -> Credentials:
     endpoint = fields.get("blobendpoint") or (f"blob.{suffix}" if suffix else "")
     key = fields.get("accountkey") or fields.get("sharedaccesssignature") or text
     return Credentials(key.removeprefix("?"), fields.get("accountname") or _account_in(endpoint), endpoint)
+
+
+def expiry(signature: str) -> datetime | None:
+    """Returns the end of a signature, or of the delegation key that made it. None if only a stored access policy has it."""
+    fields = parse_qs(signature)
+    ends = []
+    for text in (*fields.get("se", ()), *fields.get("ske", ())):
+        with suppress(ValueError, OverflowError):  # the server refuses such a signature
+            end = datetime.fromisoformat(text)
+            ends.append(end.replace(tzinfo=end.tzinfo or UTC).astimezone(UTC))
+    return min(ends, default=None)
 
 
 def _account_in(endpoint: str) -> str:

@@ -7,11 +7,13 @@ from pgctl.backup import repository
 from pgctl.model import addresses
 from pgctl.model.backup import Ordinal, Problem
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_seconds, show_span
 from pgctl.verdict.checks import Check, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
 _UNCHECKED_FOR = 3600.0
+_KEY_URGENT_WITHIN = 3 * 86400
+"""Seconds. A user delegation signature lasts a week at most. One that is renewed in time must not degrade the cluster."""
 _TAKE_ONE = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
     "repository": "fix the repository, and check it with `{listing}`. To set new keys, run `pgctl backup enable{second}`",
@@ -84,6 +86,19 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             )
 
 
+def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGENT_WITHIN) -> Iterator[Fact]:
+    """Reports each shared access signature that expires within so many seconds."""
+    for ordinal in Ordinal:
+        state = cluster.backup.of(ordinal)
+        left = state.key_expires_at - reading.now.timestamp()
+        if repository.in_use(cluster.settings, ordinal) and state.key_expires_at and left < within:
+            when = f"expires in {show_span(left)}" if left > 0 else f"expired {show_span(-left)} ago"
+            second = " --second" if ordinal is Ordinal.SECOND else ""
+            command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
+            remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"
+            yield Fact(f"the shared access signature for {state.repository} {when}", "the signature says so", remedy)
+
+
 def _base_backup(cluster: Cluster, reading: Reading) -> str:
     """Returns the command for a base backup: pg_basebackup if the archive is a directory, else the archive's own tool."""
     postgres, leader = reading.host and reading.host.postgres, cluster.leader_member
@@ -100,6 +115,8 @@ def _base_backup(cluster: Cluster, reading: Reading) -> str:
 CHECKS = (
     Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups),
           Impact.PROBLEM, after="archive"),
+    Check("backup-key", Severity.WARNING, "With an expired signature the repository gets no WAL and no backups.",
+          stored(expiring_keys), Impact.RISK, after="archive"),
     Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", stored(weak_spots),
           after="archive"),
 )  # fmt: skip

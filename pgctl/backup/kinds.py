@@ -8,9 +8,9 @@ import base64
 import hmac
 import re
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from types import MappingProxyType
 from typing import NamedTuple
-from urllib.parse import parse_qs
 
 from pgctl.backup import azure
 from pgctl.model import addresses
@@ -284,7 +284,6 @@ def requirements(options: Mapping[str, str]) -> list[tuple[str, str]]:
     return [*needed, ("2.54", "--as-of")] if AS_OF in options else needed
 
 
-def expiry(options: Mapping[str, str]) -> str:
+def expiry(options: Mapping[str, str]) -> datetime | None:
     """Returns when the credentials expire, if they say so, as a shared access signature of Azure does."""
-    is_signature = options.get("repo1-azure-key-type") == "sas"
-    return parse_qs(options["repo1-azure-key"]).get("se", [""])[0] if is_signature else ""
+    return azure.expiry(options["repo1-azure-key"]) if options.get("repo1-azure-key-type") == "sas" else None

@@ -11,6 +11,8 @@ from pgctl.primitives.units import show_span
 from pgctl.verdict.checks import Extension
 from pgctl.verdict.reading import Reading, own_fields
 
+_KEY_SHOWN_WITHIN = 30 * 86400
+
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     pair = reading.cluster.settings.pair if reading.cluster is not None else None
@@ -22,6 +24,8 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Backups", f"{_restorable(first, now)}; {_tested(first, now)}" if first.repository else _own(reading)
         if second.repository:
             yield "Backups 2", f"{_restorable(second, now)}; {_tested(second, now)}"
+        if expiring := [fact.problem for fact in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
+            yield "Warning", "; ".join(expiring)
 
 
 def _restorable(state: RepositoryState, now: float) -> str:

@@ -99,6 +99,8 @@ class RepositoryState(NamedTuple):
     """A salted hash of the repository's options and secrets. A member accepts no others."""
     proposed: str = ""
     """The same for those that `pgctl backup enable` is checking."""
+    key_expires_at: float = 0
+    """When the credentials expire, if they say so."""
     settings_error: str = ""
     """Why the repository lacks the cluster's last settings, CA or passwords."""
     overdue: str = ""

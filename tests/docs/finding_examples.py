@@ -86,9 +86,9 @@ def quote(subject, message, times=1):
     return [{"subject": subject, "message": message, "first": NOW.timestamp() - 90, "last": NOW.timestamp(), "times": times}]
 
 
-def backups(**state) -> Reading:
-    settings = Settings(postgresql={"backup_repository": "s3://bucket/prod"})
-    return read(cluster(settings=settings, backup=BackupState(RepositoryState("s3://bucket/prod", **state))))
+def backups(location="s3://bucket/prod", **state) -> Reading:
+    settings = Settings(postgresql={"backup_repository": location})
+    return read(cluster(settings=settings, backup=BackupState(RepositoryState(location, **state))))
 
 
 def proxies(**probe) -> Reading:
@@ -174,6 +174,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         backups(last_attempt=Run("full", "db1", error="the repository is full")),
         read(member("db1", archive_problems=("there is no base backup",))),
     ),
+    "backup-key": (backups("azure://backups/prod", key_expires_at=read().now.timestamp() + 2 * 86400),),
     "backup-risk": (backups(member_errors=("db3: pgbackrest is not installed",)),),
     "no-backups": (read(),),
     "login": (

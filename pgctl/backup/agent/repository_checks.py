@@ -4,7 +4,7 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
-from pgctl.backup import contents, repository, schedule
+from pgctl.backup import contents, kinds, repository, schedule
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
@@ -34,6 +34,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
     began = runner.clock.wall()
     contents_read: Contents | None = None
     digest = error = archived = ""
+    expiry = None
     stalled = None  # of the second repository the forwarder reports that
     on_their_way: Collection[str] = ()
     try:
@@ -47,6 +48,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         else:
             on_their_way = forwarding.local_files(instance, line)
         tool = handle.tool(instance)
+        expiry = kinds.expiry(tool.repository.options)
         digest = tool.repository.digest
         tool.write_files()
         archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
@@ -69,6 +71,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
             configuration=state.configuration or digest,  # after a loss of the DCS
             checked_at=round(began, 3),
             repository_error=error,
+            key_expires_at=expiry.timestamp() if expiry else 0,
             archiving_error=state.archiving_error if stalled is None else stalled,
             member_errors=present,
         )

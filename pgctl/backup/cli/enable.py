@@ -69,7 +69,8 @@ def enable(
         raise RequestRefused(f"{found.scope} has no first repository", hint="Leave out --second.")
     _warn_of_plain_http(context, found)
     if expiry := kinds.expiry(wanted.options):
-        context.warn(f"the signature expires at {expiry}, and archiving stops then: run this command again before that")
+        end = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
+        context.warn(f"the signature expires at {end}, and archiving stops then: run this command again before that")
     steps = _Steps(context, found, ordinal, wanted)
     checks = steps.check(leader)
     if ordinal is Ordinal.FIRST and any(each.foreign_archive for each in checks.values()) and not replaces:

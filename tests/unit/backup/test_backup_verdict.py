@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.model.backup import BackupState, RepositoryState, Run
+from pgctl.model.settings import Settings
 from pgctl.verdict import judge
 from tests.unit.verdict.readings import healthy, read
 
@@ -30,6 +31,18 @@ TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
 def test_the_line_of_status(state, line):
     reading = replace(read(healthy(backup=BackupState(state))), now=NOW, answers=())
     assert dict(judge.judge(reading).lines)["Backups"].endswith(line)
+
+
+@pytest.mark.parametrize(
+    ("days", "shown", "urgent"),
+    [(31, "", False), (20, "expires in 20 days", False), (2, "expires in 2 days", True), (-2, "expired 2 days ago", True)],
+)
+def test_status_warns_before_a_signature_expires(days, shown, urgent):
+    state = BackupState(RepositoryState("azure://c", key_expires_at=AT + days * DAY))
+    cluster = healthy(backup=state, settings=Settings(postgresql={"backup_repository": "azure://c"}))
+    verdict = judge.judge(replace(read(cluster), now=NOW, answers=()))
+    assert dict(verdict.lines).get("Warning", "").removeprefix("the shared access signature for azure://c ") == shown
+    assert ("signature" in str(verdict.needs_person)) == urgent
 
 
 def test_a_second_repository_is_judged_alone():

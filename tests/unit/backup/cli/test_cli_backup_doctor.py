@@ -30,7 +30,7 @@ def test_the_fix_for_a_failing_archiver_does_not_depend_on_the_words_of_the_prob
 
 
 def test_the_check_has_its_place_among_those_of_the_core() -> None:
-    assert "archive backup backup-risk no-backups login" in " ".join(check.id for check in checks.all_checks())
+    assert "archive backup backup-key backup-risk no-backups login" in " ".join(check.id for check in checks.all_checks())
 
 
 def problems(cluster: FakeCluster, check: str) -> list[str]:

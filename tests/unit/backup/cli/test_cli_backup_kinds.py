@@ -232,8 +232,10 @@ def test_a_signature_in_the_wrong_place_is_refused_without_being_shown(tmp_path,
     assert "abc" not in raised.value.with_hint
 
 
-def test_a_signature_says_when_it_expires():
-    assert kinds.expiry({"repo1-azure-key-type": "sas", "repo1-azure-key": SIGNATURE}) == "2031-01-01T00:00:00Z"
+@pytest.mark.parametrize("signature", [SIGNATURE, "se=2031-01-01&sig=a", "se=2032-01-01&ske=2031-01-01T00:00Z&sig=a"])
+def test_a_signature_says_when_it_expires(signature):
+    assert str(kinds.expiry({"repo1-azure-key-type": "sas", "repo1-azure-key": signature})) == "2031-01-01 00:00:00+00:00"
+    assert not kinds.expiry({"repo1-azure-key-type": "sas", "repo1-azure-key": "si=policy&sig=a"})
     assert not kinds.expiry({"repo1-azure-key": ACCOUNT_KEY})
 
 
