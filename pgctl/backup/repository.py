@@ -41,6 +41,8 @@ with --type=none it cannot be told. It gets the backup's own, which needs no his
 settings by those for the timeline that it has chosen."""
 THIS_ONE = "--repo=1"
 """Each repository has a configuration file of its own, in which it is the only one. Reading it as of a time needs this."""
+_PARALLEL_ARCHIVING = {"archive-async": "y", "process-max": 4}
+"""An upload mostly waits for the server, so one at a time does not keep up with a busy primary (`bench/archiving.py`)."""
 FORMS = f"A repository is one of {', '.join(kind.form for kind in kinds.KINDS)}."
 
 
@@ -158,7 +160,10 @@ def files(repository: Repository, directory: PurePath, server: Mapping[str, obje
     of_commands: dict[str, dict[str, object]] = {
         "backup": {"process-max": max(1, min(4, cores // 2))},
         "restore": {"process-max": min(8, cores)},
-        "archive-push": {"io-timeout": 10},  # a server that stops waits for it
+        "archive-push": {
+            "io-timeout": 10,  # a server that stops waits for it
+            **({} if repository.is_directory else _PARALLEL_ARCHIVING),
+        },
     }
     sections = {
         "global": general,

@@ -43,7 +43,8 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
     done = _status(instance) / f"{segment}.done"
     if not command or control.state != "shut down" or not segment or done.exists():
         return
-    if _archived(instance, command, segment):
+    # Asynchronous pgBackRest takes only files with a `.ready` mark, which an incomplete segment must not get.
+    if _archived(instance, f"export PGBACKREST_ARCHIVE_ASYNC=n; {command}", segment):
         log.info("archived the last WAL segment  segment=%s", segment)
         files.write(done, "")
         files.remove_if_there(_status(instance) / f"{segment}.ready")
