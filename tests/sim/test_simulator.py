@@ -298,13 +298,20 @@ def test_a_promotion_that_skips_the_claimed_number_is_not_foreign(mode, count) -
 
 
 def test_a_foreign_timeline_is_recognized_if_the_first_promotion_never_reached_the_history() -> None:
-    acts = (
+    switchover = (
         Act(24.254, "switchover", "leader", 27.86, other="b", number=8.0),
         Act(24.677, "gone member", "leader", 7.79),
-        Act(29.051, "lose host", "leader", 16.06, other="a"),
-        Act(30.831, "cut store", "c", 5.14, number=15.0),
-        Act(30.875, "foreign timeline", "c", 19.5, number=15.0),
-        Act(36.404, "cut store from all", "c", 34.48, number=30.0),
+    )
+    undisturbed = run(51159, Plan(30.0, "", switchover, mode=Mode.FAILSAFE)).record.events
+    requested_at = next(event.at for event in undisturbed if isinstance(event, ActBegan))
+    promoted_at = next(event.at for event in undisturbed if isinstance(event, WritesBegan) and event.how == "promoted")
+    lost_at = switchover[0].at + promoted_at - requested_at + 0.001
+    acts = (
+        *switchover,
+        Act(lost_at, "lose host", "leader", 16.06, other="a"),
+        Act(lost_at + 1.78, "cut store", "c", 5.14, number=15.0),
+        Act(lost_at + 1.82, "foreign timeline", "c", 19.5, number=15.0),
+        Act(lost_at + 7.35, "cut store from all", "c", 34.48, number=30.0),
     )
     outcome = run(51159, Plan(30.0, "", acts, mode=Mode.FAILSAFE))
     assert not outcome.violations, shorter(outcome)
