@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from pgctl.backup import repository
 from pgctl.model import addresses
-from pgctl.model.backup import Ordinal, Problem
+from pgctl.model.backup import Ordinal, Problem, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_seconds, show_span
 from pgctl.verdict.checks import Check, Impact, stored
@@ -25,6 +25,10 @@ _REMEDIES = {
 }
 _CATCHES_UP = (
     "check the repository with `{listing}`. It catches up by itself once it answers, and the primary is not affected"
+)
+_DISPLACED = (
+    "if this cluster is the service, run `pgctl backup enable{second} --take-over` with the repository. Otherwise enable "
+    "another path, or run `pgctl backup disable {scope}{second}`"
 )
 
 
@@ -61,6 +65,8 @@ def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool
 def _remedy(problem: Problem, cluster: Cluster) -> str:
     scope, is_second = shlex.quote(cluster.scope), problem.ordinal is Ordinal.SECOND
     remedy = _CATCHES_UP if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _TAKE_ONE)
+    if cluster.backup.of(problem.ordinal).displaced_by:
+        remedy = _DISPLACED
     return remedy.format(scope=scope, second=" --second" if is_second else "", listing=f"pgctl backup list {scope}")
 
 
@@ -73,6 +79,8 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
             remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
             yield Fact(ordinal.about(gap), evidence, remedy)
+        if state.restore_options and not state.displaced_by:
+            yield _plain_restore(state, ordinal)
         for name, _, why in (each.partition(": ") for each in state.member_errors):
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
             yield Fact(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
@@ -97,6 +105,16 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
             remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"
             yield Fact(f"the shared access signature for {state.repository} {when}", "the signature says so", remedy)
+
+
+def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Fact:
+    evidence = "the newest backup is of another history"
+    until = "backup"
+    if state.restore_timeline:
+        evidence = f"timeline {state.highest_timeline} in the repository is of another history"
+        until = "switchover, which opens a higher timeline"
+    remedy = f"give `pgbackrest restore` {state.restore_options} until the next {until}. pgctl's own restores need nothing"
+    return Fact(ordinal.about("pgBackRest's defaults would not restore this cluster's data"), evidence, remedy)
 
 
 def _base_backup(cluster: Cluster, reading: Reading) -> str:

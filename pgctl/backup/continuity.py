@@ -8,7 +8,7 @@ target it reports no error. Source: PostgreSQL 15, xlogrecovery.c (XLogFileReadA
 
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple
 
@@ -120,13 +120,6 @@ class Wal(NamedTuple):
 
 def history_name(timeline: int) -> str:
     return f"{timeline:08X}.history"
-
-
-def newest_line(histories: Iterable[TimelineHistory], names: Collection[str]) -> TimelineHistory:
-    """The history of the newest timeline that has WAL in the archive, for a caller without a cluster to ask."""
-    known = {history.timeline: history for history in histories if history.switches}
-    newest = max((int(name[:8], 16) for name in names if re.fullmatch(SEGMENT, name)), default=1)
-    return known.get(newest, TimelineHistory(newest))
 
 
 def check(

@@ -35,6 +35,11 @@ def _list_path(ask: Ask, path: str) -> dict[str, float]:
     return {name: json_values.number(json_values.fields(about).get("time")) for name, about in entries.items()}
 
 
+def read_top(ask: Ask, path: str) -> frozenset[str]:
+    """Lists an archive's records, history files and directories of segments, but no segment. Raises ServerError."""
+    return frozenset(_list_path(ask, path))
+
+
 class Inventory:
     """One reading of an archive, which begins with the end of each timeline. The methods raise ServerError."""
 
@@ -46,6 +51,8 @@ class Inventory:
         self._known = known
         self._fresh: Known = {}
         entries = _list_path(ask, path)
+        self.top = frozenset(entries)
+        """As `read_top` returns it."""
         self._histories = WalFiles.of(entries).histories
         self._times = {name: entries[name] for name in self._histories}
         self.directories = frozenset(name for name in entries if re.fullmatch("[0-9A-F]{16}", name))

@@ -2,25 +2,23 @@
 
 import math
 import shlex
-from collections.abc import Collection, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import PurePath
 from typing import NamedTuple
 
-from pgctl.backup import contents, continuity, repository, service
-from pgctl.backup.contents import Archive, Contents, Stored
+from pgctl.backup import contents, continuity, histories, repository, service
+from pgctl.backup.contents import Contents, Stored
 from pgctl.backup.continuity import Range
+from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import Ask
 from pgctl.model import outside_links
-from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import PgctlError
 
 METHOD = "from_backup"
 """The name of the bootstrap method that `pgctl setup` writes."""
 FORMER = ("patroni.dynamic.json", "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
-_PROMOTED = "no recovery target specified"
-"""PostgreSQL's reason for a timeline that no point-in-time recovery began."""
+_WITHOUT = "Without --timeline the service's own is restored."
 
 
 class Origin(NamedTuple):
@@ -33,20 +31,30 @@ class Origin(NamedTuple):
     current: str
     sealed: str = ""
     """The cluster's last settings, for `service.unseal`. Earlier releases stored none."""
+    passed_over: tuple[str, ...] = ()
+    """Describes the timelines with higher numbers, which somebody might expect instead."""
 
     @property
     def until(self) -> float:
         return self.to.timestamp() if self.to else self.found.until(self.period)
 
 
-def choose(ask: Ask, to: datetime | None, label: str | None) -> Origin:
-    """The newest backup from before `to`, or the one called `label`. Raises PgctlError."""
+def choose(ask: Ask, to: datetime | None, label: str | None, timeline: int | None = None) -> Origin:
+    """The newest backup from before `to`, or that with `label`; by default of the service's timeline. Raises PgctlError."""
     archives, periods = contents.read_archives(ask), []
-    for archive in reversed(archives):
-        found = _read(ask, archive, to, label) if archive.stored else None
-        for period in reversed(found.restorable.ranges) if found else ():
-            assert found is not None
-            periods.append(f"from {_text(period.since)} to {_text(found.until(period))}")
+    for archive in (each for each in reversed(archives) if each.stored):
+        inventory = contents.read_inventory(ask, archive)
+        known = Histories(ask, archive, inventory)
+        line = known.choose(to) if timeline is None else known.line(timeline)
+        found = contents.judge(inventory, archive, line, to=to.timestamp() if to else math.inf, label=label)
+        if timeline is not None and not (known.has_wal(timeline) and found.restorable.ranges):
+            if to is None and label is None:  # an earlier major version may have that number too
+                raise PgctlError(
+                    f"timeline {timeline} cannot be restored", detail="; ".join(known.describe_after(0)), hint=_WITHOUT
+                )
+            continue
+        for period in reversed(found.restorable.ranges):
+            periods.append(f"from {histories.show_time(period.since)} to {histories.show_time(found.until(period))}")
             backups = [
                 each
                 for each in period.backups
@@ -54,41 +62,18 @@ def choose(ask: Ask, to: datetime | None, label: str | None) -> Origin:
             ]
             if backups and (to is None or to.timestamp() <= found.until(period)):
                 sealed = next(reversed(service.annotations(archives).values()), "")
-                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed)
+                later = known.describe_after(found.line.timeline) if to is None else ()
+                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed, later)
+    if not periods and timeline is not None:
+        raise PgctlError(f"timeline {timeline} cannot be restored", hint=_WITHOUT)
     if not periods:
         raise PgctlError("the repository has no backup that can be restored", hint="Check its bucket and its path.")
-    what = " ".join((*([f"from {label}"] if label else []), *([f"to {_text(to.timestamp())}"] if to else [])))
+    what = " ".join((*([f"from {label}"] if label else []), *([f"to {histories.show_time(to.timestamp())}"] if to else [])))
     raise PgctlError(
         f"the cluster cannot be restored {what}",
         detail=f"it can be {', and '.join(reversed(periods))}",
         hint="Without --to and --backup it is restored as far as possible.",
     )
-
-
-def _text(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).astimezone().isoformat(timespec="seconds")
-
-
-def _read(ask: Ask, archive: Archive, to: datetime | None, label: str | None) -> Contents:
-    inventory = contents.read_inventory(ask, archive)
-    names = inventory.files.landmarks
-    histories = {name: contents.read_history(ask, archive, name) for name in sorted(names) if name.endswith(".history")}
-    later = {each.timeline for name, each in histories.items() if to and inventory.read_time(name) > to.timestamp()}
-    line = _serving_line(list(histories.values()), names, later)
-    return contents.judge(inventory, archive, line, to=to.timestamp() if to else math.inf, label=label)
-
-
-def _serving_line(histories: Sequence[TimelineHistory], names: Collection[str], begun: Collection[int]) -> TimelineHistory:
-    """The timeline that served before those in `begun` did, continued through failovers.
-
-    Recovery needs a commit after its target, which may be on the next timeline.
-    """
-    line = continuity.newest_line(histories, [name for name in names if int(name[:8], 16) not in begun])
-    for later in histories:
-        last = later.switches[-1] if later.switches else None
-        if later.timeline in begun and last is not None and (last.timeline, last.reason) == (line.timeline, _PROMOTED):
-            line = later
-    return line
 
 
 def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *, copy: bool = False) -> dict[str, object]:

@@ -137,7 +137,9 @@ def directory_for(ordinal: Ordinal, of_first: Path) -> Path:
     return of_first if ordinal is Ordinal.FIRST else of_first / ordinal.value
 
 
-def files(repository: Repository, directory: PurePath, server: Mapping[str, object]) -> dict[str, str]:
+def files(
+    repository: Repository, directory: PurePath, server: Mapping[str, object], *, read_only: bool = False
+) -> dict[str, str]:
     """Name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
     parts, cores = repository.parts, os.cpu_count() or 1
     general = {
@@ -170,6 +172,8 @@ def files(repository: Repository, directory: PurePath, server: Mapping[str, obje
         **{f"global:{verb}": {k: v for k, v in own.items() if k not in general} for verb, own in of_commands.items()},
         STANZA: server,
     }
+    if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched
+        sections[f"{STANZA}:archive-push"] = {"lock-path": (directory / backups.READ_ONLY_MARK).parent}
     text = "# Written by pgctl-agent, which replaces it. Change it with `pgctl backup enable`.\n" + "".join(
         f"\n[{name}]\n" + "".join(f"{key}={value}\n" for key, value in section.items()) for name, section in sections.items()
     )
@@ -270,3 +274,5 @@ class HostCheck(NamedTuple):
     foreign_archive: bool = False
     """The server archives elsewhere. The command is not quoted, as it may hold a secret."""
     needs_restart: bool = False
+    other_history: str = ""
+    """Describes the timeline of another cluster that owns the repository."""

@@ -9,6 +9,7 @@ no progress. Others take over a claim whose member is gone, or no longer has the
 
 from collections.abc import Collection
 
+from pgctl.backup import plain_restore
 from pgctl.backup.contents import Contents
 from pgctl.model import health
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
@@ -45,7 +46,7 @@ def backup_due(state: RepositoryState, settings: Settings, now: float) -> str:
     last = state.last_backup
     if last is None or _missed(state.last_full, settings.backup_full_interval, settings, now):
         return FULL
-    late = state.hole or _missed(last.started, settings.backup_incremental_interval, settings, now)
+    late = state.hole or state.restore_set or _missed(last.started, settings.backup_incremental_interval, settings, now)
     return stronger(wanted, failed.kind if failed else "", INCREMENTAL if late else "")
 
 
@@ -177,7 +178,7 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
         if backup not in contents.unconfirmed or 0 < earlier.restorable_from <= backup.ended
     )
     gaps = {*earlier.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_)}
-    return state._replace(
+    return plain_restore.with_options(state, archive, contents.line)._replace(
         identifier=archive.identifier,
         restorable_from=next(confirmed, 0),
         restorable_to=contents.until(latest) if latest else 0,
@@ -191,11 +192,8 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
 
 def without_repository(state: RepositoryState) -> RepositoryState:
     """What is known of a repository does not hold once the cluster has stopped using it."""
-    return (
-        RepositoryState(runs=state.runs, configuration=state.configuration, proposed=state.proposed)
-        if state.repository
-        else state
-    )
+    kept = ("runs", "configuration", "proposed", "owner", "former_owner", "take_over", "highest_timeline")
+    return RepositoryState(**{name: getattr(state, name) for name in kept}) if state.repository else state
 
 
 def with_member_error(state: RepositoryState, member: str, error: str) -> RepositoryState:

@@ -21,14 +21,23 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     elif reading.cluster is not None:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
-        yield "Backups", f"{_restorable(first, now)}; {_tested(first, now)}" if first.repository else _own(reading)
+        yield "Backups", _summary(first, now) if first.repository else _own(reading)
         if second.repository:
-            yield "Backups 2", f"{_restorable(second, now)}; {_tested(second, now)}"
+            yield "Backups 2", _summary(second, now)
         if expiring := [fact.problem for fact in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
             yield "Warning", "; ".join(expiring)
 
 
+def _summary(state: RepositoryState, now: float) -> str:
+    if state.displaced_by:
+        return f"none; another cluster owns the repository ({state.displaced_by})"
+    needs = f"; without pgctl, `pgbackrest restore` needs {state.restore_options}" if state.restore_options else ""
+    return f"{_restorable(state, now)}; {_tested(state, now)}{needs}"
+
+
 def _restorable(state: RepositoryState, now: float) -> str:
+    if state.repository_error:
+        return "what is restorable is unknown, as the repository cannot be used"
     if not state.restorable_from:
         return "nothing is restorable yet"
     # The minute is rounded up, and an old date has its year, so that `recover --to` accepts the time as it is printed.

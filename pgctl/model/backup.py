@@ -14,6 +14,9 @@ FULL, INCREMENTAL, RESTORE_TEST = "full", "incremental", "restore test"
 
 PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test", "overdue")
 
+READ_ONLY_MARK = "read-only/all.stop"
+"""The file in `<data_dir>.pgbackrest` that keeps a member from writing to the repository. pgBackRest obeys it."""
+
 _FIRST_PGBACKREST = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59.1"}
 """PostgreSQL's major version → the first pgBackRest that knows it. Source: pgBackRest's release notes."""
 
@@ -107,6 +110,27 @@ class RepositoryState(NamedTuple):
     """Which run is long overdue, or has stopped making progress."""
     highest_timeline: int = 0
     """The highest one in the repository, of whichever cluster. The next promotion takes a higher number."""
+    owner: str = ""
+    former_owner: str = ""
+    """The id under which this cluster records its timelines there, and that of the cluster which it has succeeded."""
+    take_over: bool = False
+    """An operator has decided that this cluster becomes the owner."""
+    displaced_by: str = ""
+    """Which other cluster is the owner. This one then writes nothing to the repository."""
+    restore_set: str = ""
+    restore_timeline: int = 0
+    """The backup and the timeline that pgBackRest must be told, because its defaults would take another history's."""
+
+    @property
+    def restorable(self) -> tuple[float, float]:
+        """The restorable period, or zeros unless the last reading has confirmed it."""
+        return (0, 0) if self.repository_error else (self.restorable_from, self.restorable_to)
+
+    @property
+    def restore_options(self) -> str:
+        """What `pgbackrest restore` needs to get this cluster's data; empty if its defaults do."""
+        options = {"set": self.restore_set, "target-timeline": self.restore_timeline}
+        return " ".join(f"--{name}={value}" for name, value in options.items() if value)
 
     @property
     def problems(self) -> tuple[Problem, ...]:

@@ -71,6 +71,11 @@ def in_order(history: TimelineHistory) -> TimelineHistory:
     return history._replace(switches=tuple(each._replace(lsn=end) for each, end in zip(history.switches, ends, strict=True)))
 
 
+def lineage(history: TimelineHistory) -> list[TimelineHistory]:
+    """Returns the history of each ancestor, oldest first, and then this one."""
+    return [*(TimelineHistory(each.timeline, history.switches[:at]) for at, each in enumerate(history.switches)), history]
+
+
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
     """The LSN at which this history left `timeline`; None if that is not an ancestor."""
     for switch in history.switches:

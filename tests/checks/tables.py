@@ -75,7 +75,14 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "setup/cli/*", "agent/program.py", "backup/cli/*", "backup/cipher.py"),
+        (
+            "cli/demo/*",
+            "setup/cli/*",
+            "agent/program.py",
+            "backup/cli/*",
+            "backup/cipher.py",
+            "backup/agent/history_record.py",
+        ),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(

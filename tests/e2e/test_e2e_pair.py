@@ -2,8 +2,8 @@
 
 import json
 import signal
-from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,14 +18,20 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
+    with paired(tmp_path, STEADY) as both:
+        yield both
+
+
+@contextmanager
+def paired(tmp_path: Path, shared: Mapping[str, object]) -> Iterator[tuple[Cluster, Cluster]]:
     """Two clusters of one member each, paired by hand as `pgctl setup --standby-of` would."""
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
     with ExitStack() as stack:
-        main = stack.enter_context(Cluster(str(tmp_path / "main"), nodes=1, head_start=True).running())
+        main = stack.enter_context(Cluster(str(tmp_path / "main"), nodes=1, settings=shared, head_start=True).running())
         main.query("pg1", "CREATE TABLE told (what text)")
         remote = {"host": "127.0.0.1", "port": main.plan.node("pg1").port}
-        settings = {**STEADY, "pair": record(main), "standby_cluster": remote}
+        settings = {**shared, "pair": record(main), "standby_cluster": remote}
         standby = Cluster(str(tmp_path / "dr"), nodes=1, settings=settings, beside=main, head_start=True)
         main.raw_put("config", json.dumps({**json.loads(main.raw_get("config")), "pair": record(standby, first=True)}))
         yield main, stack.enter_context(standby.running())

@@ -109,4 +109,3 @@ def test_a_failover_with_a_hole_until_the_next_backup():
     assert [(each.backups, each.last) for each in before.ranges] == [((old,), name(1, 2))]
     assert before.current is None
     assert continuity.check([old, new], line, WalFiles.of(names), SIZE).current.backups == (new,)
-    assert continuity.newest_line([line, TimelineHistory(3, (Switch(1, SIZE),))], names) == line

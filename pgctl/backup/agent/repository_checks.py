@@ -4,10 +4,12 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
-from pgctl.backup import contents, kinds, repository, schedule
+from pgctl.backup import contents, kinds, ownership, repository, schedule
+from pgctl.backup.agent import history_record
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
+from pgctl.backup.histories import Histories
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -52,7 +54,13 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         digest = tool.repository.digest
         tool.write_files()
         archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
-        contents_read = contents.judge(handle.survey.read(tool.ask, digest, archive), archive, line, archived)
+        inventory = handle.survey.read(tool.ask, digest, archive)
+        if not history_record.is_settled(handle, view, tool, archive, inventory.top):
+            history_record.claim(handle, tool, archive)
+            inventory = handle.survey.read(tool.ask, digest, archive)
+        if Histories(tool.ask, archive, inventory).needs_first_segment(line):
+            pgbackrest.switch_wal(instance)
+        contents_read = contents.judge(inventory, archive, line, archived)
         if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
             contents_read = contents_read._replace(restorable=contents_read.restorable.expecting_after(archived))
     except ServerError as failure:
@@ -124,7 +132,8 @@ class Checks:
         state = handle.state(view)
         primary = is_primary(view) and bool(handle.location(view))
         own = handle.own_digest()
-        subject = (own, state.configuration, primary and (view.server.system_identifier, view.server.timeline))
+        recorded = (view.server.system_identifier, ownership.draft(view.cluster, view.server.timeline or 0, 0))
+        subject = (own, state.configuration, primary and (recorded, state.take_over))
         if subject != self._subject:
             self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
             handle.survey.forget()

@@ -14,7 +14,7 @@ from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, R
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup import contents, repository, schedule
-from pgctl.backup.agent import repository_checks
+from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
@@ -124,7 +124,7 @@ def take_step(runner: LongCommands, command: Command) -> Document:
     try:
         _require_apart(handle, view, given)
         with _proposed(instance, given) as tool:
-            return (_check(tool, view) if step == "check" else _create(tool, view))._asdict()
+            return (_check(tool, view, state) if step == "check" else _create(tool, view))._asdict()
     except ServerError as error:
         return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))._asdict()
 
@@ -163,7 +163,7 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
         shutil.rmtree(tool.directory, ignore_errors=True)
 
 
-def _check(tool: PgBackRest, view: ReadView) -> HostCheck:
+def _check(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
     """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
     instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
@@ -185,7 +185,9 @@ def _check(tool: PgBackRest, view: ReadView) -> HostCheck:
         return HostCheck()
     archiver = pgbackrest.read_archiver(instance)
     foreign = archiver.mode != "off" and (bool(archiver.library) or repository.is_foreign(archiver.command))
-    return HostCheck(foreign_archive=foreign, needs_restart=archiver.mode != "on")
+    line = view.server.history if view.leads and archives and archives[-1].identifier == own else None
+    other = history_record.other_history(tool, archives[-1], state, line) if line is not None else None
+    return HostCheck(foreign_archive=foreign, needs_restart=archiver.mode != "on", other_history=other or "")
 
 
 def _require_unpinned(instance: Instance) -> None:

@@ -7,11 +7,12 @@ from contextlib import suppress
 from dataclasses import replace
 
 from pgctl.backup import repository, schedule
-from pgctl.backup.agent import repository_checks
+from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.agent.service_copy import ServiceCopy
 from pgctl.backup.postgresql import pgbackrest, replay
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.backup import INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
 from pgctl.model.server import Phase
@@ -35,14 +36,19 @@ class Runs:
         self._forwarder = forwarder
         self._cleared = False
         self._service_kept_for: View | None = None
+        self._guarded_for: View | None = None
         self._not_before, self._refusals = 0.0, 0
-        self._copy = ServiceCopy(handle.runner.own.read, handle.tool, handle.runner.clock)
+        self._copy = ServiceCopy(handle.runner.own.read, self._claimed_tool, handle.runner.clock)
 
     def tick(self) -> None:
         handle = self._handle
         if not self._cleared:
             self._clear()
         view = handle.view()
+        if was_read(view) and view is not self._guarded_for:
+            self._guarded_for = view
+            with suppress(ServerError):  # the checks report files that cannot be written
+                history_record.guard_standby(handle, view)
         if not was_read(view) or not handle.location(view):
             return
         state, now = handle.state(view), self._wall()
@@ -58,6 +64,14 @@ class Runs:
             elif schedule.begin_test(state, view.cluster, view.me, now) != state and self._has_keys(state):
                 self._in_turn(self._test, view)
 
+    def _claimed_tool(self) -> PgBackRest:
+        """Raises PgctlError if another cluster with the same data owns the repository, or if that is not known."""
+        tool = self._handle.tool()
+        archive = tool.read_current()
+        if archive.identifier == self._handle.view().server.system_identifier:
+            history_record.claim(self._handle, tool, archive)
+        return tool
+
     def _in_turn(self, work: Callable[[ReadView], None], view: ReadView) -> None:
         if self._turn.acquire(blocking=False):
             try:
@@ -68,7 +82,7 @@ class Runs:
     def _keep_service(self, view: View) -> None:
         """Raises StoreUnreachable, OutcomeUnknown."""
         copy = self._copy
-        if not is_primary(view):
+        if not is_primary(view) or self._handle.state(view).displaced_by:
             copy.forget()
         elif self._has_keys(self._handle.state(view)):
             copy.keep(view.cluster, self._handle.ordinal)
@@ -112,7 +126,8 @@ class Runs:
         try:
             tool = handle.tool(watch.instance)
             major = view.server.version // 10000
-            repository_checks.own_archive(tool, view.cluster, view.server.system_identifier or "", major)
+            archive = repository_checks.own_archive(tool, view.cluster, view.server.system_identifier or "", major)
+            history_record.claim(handle, tool, archive)
             tool.make_scratch()
             tool.back_up(run.kind, repository.retention(view.settings, handle.ordinal))
         except ServerError as error:
@@ -147,7 +162,7 @@ class Runs:
         log.info("%s  backup=%s", handle.ordinal.about("a restore test begins"), run.label)
         failure: Exception | None = None
         try:
-            backup = replay.test(handle.tool(watch.instance), line)
+            backup = replay.test(handle.tool(watch.instance), lambda: handle.view().server.history or line)
             run = run._replace(label=backup.label, size=backup.size)
         except (ServerError, OSError) as error:
             failure, run = error, run._replace(error=watch.given_up or str(error))

@@ -30,7 +30,7 @@ def start(runner: LongCommands, _is_leader: Callable[[], bool]) -> None:
     def tick() -> None:
         nonlocal second_started
         view = second.view()
-        has_second = second.location(view) or repository.of_partner(view.settings, Ordinal.SECOND)
+        has_second = Ordinal.SECOND in repository.configured(view.settings.postgresql)
         if not second_started and (has_second or (was_read(view) and second.state(view).repository)):
             second_started = True
             forwarder = Forwarder(second)
@@ -45,4 +45,4 @@ def start(runner: LongCommands, _is_leader: Callable[[], bool]) -> None:
 def _has_repository(view: View) -> bool:
     """Returns whether backups are on, or the DCS still has the state of a repository that was turned off."""
     has_state = was_read(view) and any(view.cluster.backup.of(ordinal).repository for ordinal in Ordinal)
-    return has_state or bool(repository.in_use(view.settings) or repository.of_partner(view.settings))
+    return has_state or bool(repository.configured(view.settings.postgresql))

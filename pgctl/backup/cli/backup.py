@@ -94,8 +94,9 @@ def _document(state: RepositoryState, listed: Sequence[Run]) -> dict[str, object
     return {
         "repository": state.repository,
         "checked_at": _time(state.checked_at),
-        "restorable_from": _time(state.restorable_from),
-        "restorable_to": _time(state.restorable_to),
+        "restorable_from": _time(state.restorable[0]),
+        "restorable_to": _time(state.restorable[1]),
+        "restore_options": state.restore_options.split(),
         **{name: _value(getattr(state, name)) for name in ("last_backup", "running", "last_test", "testing")},
         "problems": [each.text for each in state.problems],
         "gaps": list(state.gaps),
@@ -107,7 +108,9 @@ def _summary(state: RepositoryState, ordinal: Ordinal) -> Iterator[tuple[str, st
     last, test = state.last_backup, state.last_test
     period = f"from {_time(state.restorable_from)} to {_time(state.restorable_to)}"
     yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository
-    yield "Restorable", period if state.restorable_from else "nothing"
+    yield "Restorable", "unknown" if state.repository_error else period if state.restorable_from else "nothing"
+    if state.restore_options:
+        yield "Without pgctl", f"`pgbackrest restore` needs {state.restore_options}"
     yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_seconds(last.duration)}" if last else "none"
     result = "failed" if test is None or test.error else f"passed, took {show_seconds(test.duration)}"
     yield "Last restore test", f"{_time(test.ended)} on {test.member}, {result}" if test else "none"

@@ -31,6 +31,7 @@ _SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
 @click.argument("location", metavar="REPOSITORY")
 @click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]")
 @click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")
+@from_backup.timeline_option
 @from_backup.as_of_option
 @click.option("--copy", is_flag=True, help="The old cluster still runs: switch subscriptions and scheduled jobs off.")
 @questions.repository_options
@@ -41,6 +42,7 @@ def bootstrap(
     location: str,
     to: str | None,
     label: str | None,
+    timeline: int | None,
     as_of: str | None,
     copy: bool,
     datadir: str,
@@ -58,7 +60,7 @@ def bootstrap(
         target = times.parse_past(to, context.local_time())
         source = from_backup.read_repository(location, Given(**given), lasting=False)
         source = from_backup.as_of(source, times.parse_past(as_of, context.local_time()))
-        chosen = from_backup.find(context, source, target, label)
+        chosen = from_backup.find(context, source, target, label, timeline)
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)

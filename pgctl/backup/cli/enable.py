@@ -41,6 +41,7 @@ _APPLIED_WITHIN = 60.0
 @click.option(
     "--replace-archive-command", "replaces", is_flag=True, help="Replace the archive_command that the cluster has now."
 )
+@click.option("--take-over", is_flag=True, help="Take the repository from another cluster with the same data.")
 @click.option("--restart/--no-restart", default=None, help="Restart the servers if archive_mode is off.  [default: ask]")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the first backup.")
 @options.yes
@@ -51,6 +52,7 @@ def enable(
     ordinal: Ordinal,
     retention: str | None,
     replaces: bool,
+    take_over: bool,
     restart: bool | None,
     no_wait: bool,
     **given: Any,
@@ -75,6 +77,8 @@ def enable(
     checks = steps.check(leader)
     if ordinal is Ordinal.FIRST and any(each.foreign_archive for each in checks.values()) and not replaces:
         _confirm_replacement()
+    if (other := checks[leader.name].other_history) and not take_over:
+        _confirm_take_over(context, other)
     steps.install(leader)
     if ordinal is Ordinal.FIRST:
         patch["postgresql"] = repository.enabling(wanted.location, found.settings.postgresql)
@@ -150,7 +154,9 @@ class _Steps:
     def _using(self, state: RepositoryState) -> RepositoryState:
         """Requests a backup, too."""
         kept = state if state.repository == self._wanted.location else schedule.without_repository(state)
-        return kept._replace(configuration=self._wanted.digest, proposed="", requested=kept.requested or INCREMENTAL)
+        return kept._replace(
+            configuration=self._wanted.digest, proposed="", take_over=True, requested=kept.requested or INCREMENTAL
+        )
 
     def _propose(self, leader: Member) -> dict[str, HostCheck]:
         digest = self._wanted.digest
@@ -212,6 +218,14 @@ def _confirm_replacement() -> None:
     if not (prompt.on_terminal() or prompt.assumes_yes()):
         raise RequestRefused("the cluster has an archive_command of its own, and nothing was changed", hint=hint)
     prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
+
+
+def _confirm_take_over(context: CommandContext, other: str) -> None:
+    hint = "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
+    if not (prompt.on_terminal() or prompt.assumes_yes()):
+        raise RequestRefused("another cluster owns the repository, and nothing was changed", detail=other, hint=hint)
+    context.print_message(f"Another cluster owns the repository: {other}.")
+    prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
 
 
 def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], wanted: bool | None) -> bool:

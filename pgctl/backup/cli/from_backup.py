@@ -41,6 +41,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 _METHOD = ("bootstrap", origin.METHOD)
 _SILENT_FOR = 120.0
 as_of_option = click.option("--as-of", metavar="TIME", help="Read a bucket that keeps versions as it was at this time.")
+timeline_option = click.option(
+    "--timeline", type=click.IntRange(1), metavar="NUMBER", help="Follow this timeline.  [default: the service's]"
+)
 
 
 def options(command: F) -> F:
@@ -49,6 +52,7 @@ def options(command: F) -> F:
     for option in (
         click.option("--copy", is_flag=True, help="Make a copy that does not disturb the old cluster, which still runs."),
         as_of_option,
+        timeline_option,
         click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
         click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),
         click.option("--from-backup", metavar="REPOSITORY", help="Restore a lost cluster from its backups."),
@@ -61,8 +65,9 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     """Removes its options from those of the command, and asks for what is missing. Raises UsageError."""
     given = Given(*(wanted.pop(name) for name in Given._fields))
     location, to, label, then, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy"))
+    timeline = wanted.pop("timeline")
     if location is None:
-        if any((*given, to, label, then, copy)):
+        if any((*given, to, label, timeline, then, copy)):
             raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
         return new_cluster.NewCluster(context)
     if wanted["adopt"]:
@@ -70,7 +75,7 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     target = times.parse_past(to, context.local_time())
     moment = times.parse_past(then, context.local_time())
     source = as_of(read_repository(location, given, lasting=not (copy or moment)), moment)
-    return FromBackup(context, source, target, label, copy=copy)
+    return FromBackup(context, source, target, label, timeline, copy=copy)
 
 
 def as_of(source: Repository, moment: datetime | None) -> Repository:
@@ -89,7 +94,9 @@ def read_repository(location: str, given: Given, *, lasting: bool) -> Repository
     return found._replace(passphrase=passphrase)
 
 
-def find(context: CommandContext, source: Repository, to: datetime | None, label: str | None) -> origin.Origin:
+def find(
+    context: CommandContext, source: Repository, to: datetime | None, label: str | None, timeline: int | None
+) -> origin.Origin:
     """Reads the repository, and says what is restored. Raises PgctlError."""
     installed = new_cluster.installed_version()
     if installed is None:
@@ -102,11 +109,13 @@ def find(context: CommandContext, source: Repository, to: datetime | None, label
     with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
         for name, content in repository.files(source, Path(directory), {}).items():
             Path(directory, name).write_text(content, encoding="utf-8")
-        chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label)
+        chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label, timeline)
     source.require_program(installed, chosen.found.archive.major)
     backup = chosen.stored.backup
     until = times.to_text(times.local_time(Wall(chosen.until)))
     context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
+    for other in chosen.passed_over:
+        context.print_message(f"It follows timeline {chosen.found.line.timeline}. Not restored: {other}.")
     if chosen.period.hole is not None and chosen.to is None:
         context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
     return chosen
@@ -126,9 +135,17 @@ def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: flo
 
 class FromBackup(Origin):
     def __init__(
-        self, context: CommandContext, source: Repository, to: datetime | None, label: str | None, *, copy: bool
+        self,
+        context: CommandContext,
+        source: Repository,
+        to: datetime | None,
+        label: str | None,
+        timeline: int | None,
+        *,
+        copy: bool,
     ) -> None:
         self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
+        self._timeline = timeline
         self._continues = not copy and kinds.AS_OF not in source.options
         """Whether the new cluster writes to the repository. What it holds today may be damaged, or somebody else's."""
         self._chosen: origin.Origin
@@ -143,7 +160,7 @@ class FromBackup(Origin):
         if text and (began := _began(text)) != (self._copy, self._continues):
             how = "as a copy" if began[0] else "without --copy and --as-of" if began[1] else "with --as-of, and no --copy"
             raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
-        self._chosen = chosen = find(context, self._repository, self._to, self._label)
+        self._chosen = chosen = find(context, self._repository, self._to, self._label, self._timeline)
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
         self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
         backup, major = chosen.stored.backup, chosen.found.archive.major
@@ -206,7 +223,7 @@ class FromBackup(Origin):
                 cluster.scope,
                 Ordinal.FIRST,
                 lambda state: state._replace(
-                    configuration=self._repository.digest, identifier=chosen.current, requested=INCREMENTAL
+                    configuration=self._repository.digest, identifier=chosen.current, take_over=True, requested=INCREMENTAL
                 ),
             )
         # Were the data and the DCS lost again, the agent would go back to this same backup.

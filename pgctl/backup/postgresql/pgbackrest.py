@@ -56,7 +56,11 @@ def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
 
 def read_own(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
     """The repository that this member was given. Raises ServerError."""
-    found = repository.read(json_values.load(files.read_own(directory_of(instance, ordinal) / repository.OWN_FILE) or ""))
+    return _read_keys(directory_of(instance, ordinal))
+
+
+def _read_keys(directory: Path) -> Repository | None:
+    found = repository.read(json_values.load(files.read_own(directory / repository.OWN_FILE) or ""))
     return found if found.location else None
 
 
@@ -117,10 +121,31 @@ class PgBackRest:
             hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
             raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
         server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
-        for name, text in repository.files(self.repository, self.directory, server).items():
+        for name, text in repository.files(self.repository, self.directory, server, read_only=self.is_read_only()).items():
             files.write_if_changed(self.directory / name, text, 0o600)
         for name in kinds.FILE_OPTIONS.keys() - self.repository.key_files.keys():  # of a former repository
             files.remove_if_there(self.directory / name)
+
+    def is_read_only(self) -> bool:
+        return os.path.exists(self.directory / backups.READ_ONLY_MARK)
+
+    def set_read_only(self, read_only: bool) -> None:
+        """While the repository is read-only for this member, archive_command fails, and the server keeps its WAL."""
+        mark = self.directory / backups.READ_ONLY_MARK
+        if read_only == self.is_read_only():
+            return
+        if read_only:
+            with files.writing(mark):
+                mark.parent.mkdir(mode=0o700, exist_ok=True)
+            files.write(mark, "")
+        else:
+            files.remove_if_there(mark)
+        replace(self, repository=_read_keys(self.directory) or self.repository).write_files()  # new keys may have come
+
+    def _require_writable(self) -> None:
+        if self.is_read_only():
+            hint = "If this cluster is the service, run `pgctl backup enable` again."
+            raise ServerError("this cluster does not own the repository", hint=hint)
 
     def clear_scratch(self) -> None:
         if self.scratch.exists():
@@ -154,10 +179,12 @@ class PgBackRest:
 
     def change_stanza(self, verb: str) -> None:
         """Runs stanza-create or stanza-upgrade, on the primary."""
+        self._require_writable()
         self._on_server([verb], 2 * contents.ANSWER_WITHIN, None)
 
     def back_up(self, kind: str, retention: float) -> None:
         """Takes a backup of the primary. Then removes those that a restore to `retention` seconds ago does not need."""
+        self._require_writable()
         notes = {"cluster": self.instance.scope, "superuser": self.instance.section.superuser.username}
         words = [
             f"--type={'full' if kind == backups.FULL else 'incr'}",
@@ -184,6 +211,7 @@ class PgBackRest:
 
     def annotate(self, label: str, name: str, value: str) -> None:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
+        self._require_writable()
         words = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
         self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
 
@@ -195,6 +223,16 @@ class PgBackRest:
     def push_wal(self, path: Path) -> None:
         """Archives the file at this absolute path under its name."""
         self._run([*repository.program(self.directory), "--no-archive-async", "archive-push", str(path)], _FILE_WITHIN)
+
+    def push_text(self, name: str, text: str) -> None:
+        """Archives a file that is no segment, also while the repository is read-only: that is how a claim is made."""
+        path = (self.directory / name).absolute()
+        words = [f"--lock-path={path.with_name('lock')}", "--no-archive-async", "archive-push", str(path)]
+        files.write(path, text)
+        try:
+            self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
+        finally:
+            files.remove_if_there(path)
 
     def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
@@ -279,6 +317,13 @@ def read_archiver(instance: Instance) -> Archiver:
     until = instance.after(_SQL_WITHIN)
     with connection.local(instance, "backup", until) as conn:
         return Archiver(*conn.row(_ARCHIVER, None, until))
+
+
+def switch_wal(instance: Instance) -> None:
+    """Ends the primary's current segment, so that it is archived. Raises ServerError."""
+    until = instance.after(_SQL_WITHIN)
+    with connection.local(instance, "backup", until) as conn:
+        conn.row("SELECT pg_switch_wal()", None, until)
 
 
 def read_waiting(instance: Instance) -> dict[str, float]:

@@ -10,12 +10,13 @@ import math
 import os
 import re
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from pgctl.backup import repository
+from pgctl.backup import contents, repository
 from pgctl.backup.contents import Contents
+from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import Known
 from pgctl.backup.postgresql import pgbackrest
 from pgctl.backup.postgresql.archives import sources
@@ -135,13 +136,13 @@ def clear(tool: PgBackRest) -> None:
 # --- the restore test ----------------------------------------------------------------------------------------------------
 
 
-def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
+def test(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> Backup:
     """Restores the last backup until it accepts writes, and opens each database. The caller calls `clear` afterwards.
 
-    Raises ServerError.
+    `line` gives the cluster's present history. Raises ServerError.
     """
     instance, data = tool.instance, tool.scratch / "data"
-    found = read_once_holes_close(tool, line)
+    found = read_once_holes_close(tool, _line_of_rebuild(tool, line))
     backup, last = _newest(found)
     if found.archive.of(backup).bad_pages:
         raise ServerError(
@@ -173,6 +174,23 @@ def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
     return backup
 
 
+def _line_of_rebuild(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> TimelineHistory:
+    """Returns the cluster's history if a rebuild would choose it, or raises ServerError. A new primary gets some time."""
+    instance = tool.instance
+    until = instance.after(_HOLE_CLOSES_WITHIN)
+    while True:
+        archive = tool.read_current()
+        known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
+        own = line()
+        try:
+            known.require(own)
+            return own
+        except ServerError:
+            if instance.cancelled() or instance.clock.now() >= until:
+                raise
+        instance.clock.sleep(_LIST_AGAIN)
+
+
 def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
     """Reads the repository, and gives a hole after the last backup some time to close. Raises ServerError.
 
@@ -181,17 +199,17 @@ def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
     """
     instance = tool.instance
     known: Known = {}
-    contents = tool.read_contents(tool.read_current(), line, known)
-    awaited = max((hole.last for hole in contents.restorable.holes), default="")
+    found = tool.read_contents(tool.read_current(), line, known)
+    awaited = max((hole.last for hole in found.restorable.holes), default="")
     until = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
-        ends_in_hole = contents.restorable.current is None and bool(contents.restorable.holes)
+        ends_in_hole = found.restorable.current is None and bool(found.restorable.holes)
         if not ends_in_hole or instance.cancelled() or instance.clock.now() >= until:
-            return contents
+            return found
         instance.progress("waiting for WAL to reach the archive")
         instance.clock.sleep(_LIST_AGAIN)
-        contents = tool.read_contents(tool.read_current(), line, known)
-        contents = contents._replace(restorable=contents.restorable.expecting_after(awaited))
+        found = tool.read_contents(tool.read_current(), line, known)
+        found = found._replace(restorable=found.restorable.expecting_after(awaited))
 
 
 def _await_position(instance: Instance, lsn: int) -> None:

@@ -18,7 +18,7 @@ from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
 
-_AT_TARGET = ("before ", "after ", "at restore point", "reached consistency")
+AT_TARGET = ("before ", "after ", "at restore point", "reached consistency")
 """How the reason of a switch begins if a recovery stopped at a target. Source: PostgreSQL 15, getRecoveryStopReason."""
 
 
@@ -76,6 +76,6 @@ def _until_recovery(line: TimelineHistory, timeline: int) -> TimelineHistory | N
     if timeline not in (line.timeline, *(switch.timeline for switch in line.switches)):
         return None
     for at, switch in enumerate(line.switches):
-        if switch.timeline >= timeline and switch.reason.startswith(_AT_TARGET):
+        if switch.timeline >= timeline and switch.reason.startswith(AT_TARGET):
             return TimelineHistory(switch.timeline, line.switches[:at])
     return line

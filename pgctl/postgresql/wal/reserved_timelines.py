@@ -8,7 +8,8 @@ exists, which means that the promotion did not happen.
 A standby that follows only through the archive needs the placeholder too. But if the archive holds the real file, archiving
 the placeholder would block the archiver. So it is archived only if restore_command finds no such file. Without a
 restore_command it is not archived. Such a standby then cannot find a timeline after a skipped one, and needs its number in
-recovery_target_timeline. Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3 Continuous Archiving.
+recovery_target_timeline. The repository of `pgctl backup enable` gets its placeholders later (`backup.plain_restore`).
+Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3 Continuous Archiving.
 """
 
 from collections.abc import Iterable, Sequence

@@ -106,7 +106,7 @@ def test_errors_are_explained_without_their_headers(said, meant):
 SIZE = 1 << 24
 
 
-def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None):
+def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None, records=()):
     """`segments` are (timeline, number), each archived at number * 100 + 50; a backup is (number, timeline)."""
     rows = [
         {
@@ -127,7 +127,9 @@ def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None)
     def ask(words, _seconds):
         if "repo-get" in words:
             return texts[words[-1].rpartition("/")[2]].splitlines()
-        return [json.dumps([info])] if "info" in words else FakeArchive(wal)(words, _seconds)
+        return (
+            [json.dumps([info])] if "info" in words else FakeArchive(wal, [each.name for each in records])(words, _seconds)
+        )
 
     return ask
 

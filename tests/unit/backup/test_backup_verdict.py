@@ -25,6 +25,8 @@ TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
         ),
         (RepositoryState("/backups"), "nothing is restorable yet; no restore test yet"),
         (STATE._replace(last_test=TEST._replace(error="no space")), "the restore test failed 2 days ago"),
+        (STATE._replace(restore_set="1F", restore_timeline=2), "`pgbackrest restore` needs --set=1F --target-timeline=2"),
+        (STATE._replace(displaced_by="dr on timeline 2"), "none; another cluster owns the repository (dr on timeline 2)"),
         (RepositoryState(), "none known; `pgctl backup enable` sets them up"),
     ],
 )
@@ -49,5 +51,5 @@ def test_a_second_repository_is_judged_alone():
     second = RepositoryState("/far", AT, restorable_from=AT - DAY, restorable_to=AT - 600, repository_error="no answer")
     verdict = judge.judge(replace(read(healthy(backup=BackupState(STATE, second))), now=NOW, answers=()))
     lines = dict(verdict.lines)
-    assert "to 40 s ago" in lines["Backups"] and "to 10 min ago" in lines["Backups 2"]
+    assert "to 40 s ago" in lines["Backups"] and lines["Backups 2"].startswith("what is restorable is unknown")
     assert "second repository: no answer" in str(verdict.needs_person)
