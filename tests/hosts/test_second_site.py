@@ -83,7 +83,7 @@ def test_the_service_survives_the_loss_of_a_site(hosts):
     sites = Sites(hosts)
     at_once(lambda host: host.crash(), [host for host in hosts if host not in (*sites.east, *sites.west)])
     hosts.spawn(f"exec {sys.executable} tests/hosts/wan.py")
-    for step in (create, switch, fail_over_inside, lose_site, rotate, fall_far_behind, restore):
+    for step in (create, switch, fail_over_inside, lose_site, rotate, fall_far_behind, remove, restore):
         step(sites)
 
 
@@ -196,6 +196,15 @@ def fall_far_behind(sites):
         host.run("test -e /var/lib/postgresql/data/not-cloned-again")
     standby_leader = sites.east[0].with_role("Standby Leader")  # any member may have won the leader race
     standby_leader.run("grep -h -m 2 'restored log file' /var/log/postgresql/postgresql-prod-*.log")
+
+
+def remove(sites):
+    """As the manual prints it. The first site is the standby cluster by now."""
+    with sites.procedure("the removal of the standby cluster"):
+        sites.west[0].run("pgctl unpair --yes")
+        for host in sites.east:
+            assert "Its data move to" in host.run("pgctl leave --yes")
+            host.run("! pg_isready")
 
 
 def restore(sites):

@@ -12,6 +12,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.model import health
+from pgctl.model.backup import READ_ONLY_MARK
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable
@@ -37,8 +38,8 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     """Take this host out of its cluster.
 
     A primary switches over first. The host's data are set aside. The host can then `join` again, also with another name or
-    address. On the last host, the server becomes an ordinary Debian server, and keeps all its data. If a run is
-    interrupted, the next one continues it.
+    address. On the last host, the server becomes an ordinary Debian server, and keeps all its data; that of a standby
+    cluster stays stopped. If a run is interrupted, the next one continues it.
     """
     hosts.act_as_owner()
     here, layout = hosts.read_host(context), hosts.LAYOUT
@@ -57,8 +58,8 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     steps: tuple[Step, ...] = ()
     outcome = "It has no data."
     if member and has_data:
-        last = (tells and not others) or _debian_server(member, here) is not None
-        steps, outcome = _to_debian(member, here) if last else _set_aside(context, member)
+        serves_on = (tells and not others and not _is_standby_cluster(cluster)) or _debian_server(member, here) is not None
+        steps, outcome = _to_debian(member, here) if serves_on else _set_aside(context, member)
         if cluster and others:
             _check(context, cluster, name)
     pgpass = configuration.section(text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
@@ -66,7 +67,10 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
     if without_proxies := services.removal(layout):
-        context.print_message("Its proxies stop, and sessions through them end." + ("" if others or local else _NO_ADDRESS))
+        served_elsewhere = others or local or _is_standby_cluster(cluster)
+        context.print_message("Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _NO_ADDRESS))
+    if cluster and not others and (pair := cluster.settings.pair):
+        context.print_message(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
     if dry_run:
         hosts.print_steps(context, (*without_proxies, leaving.STOP_AGENT, *steps, *cleanup))
         return
@@ -105,6 +109,10 @@ def _read(context: CommandContext) -> Cluster | None:
         raise
 
 
+def _is_standby_cluster(cluster: Cluster | None) -> bool:
+    return cluster is not None and cluster.settings.standby_cluster is not None
+
+
 def _check(context: CommandContext, cluster: Cluster, name: str) -> None:
     """Raises RequestRefused unless the cluster can do without this member."""
     if cluster.settings.pause:
@@ -136,7 +144,11 @@ def _debian_server(member: Member, here: Host) -> DebianServer | None:
 def _to_debian(member: Member, here: Host) -> tuple[tuple[Step, ...], str]:
     """Returns the steps that hand the last server to Debian, and a sentence about them. Raises PgctlError."""
     if os.path.exists(f"{member.data_dir}/standby.signal"):
-        raise RequestRefused("the last server is a standby", hint="Promote it first: pgctl failover, or promote-cluster.")
+        hint = "If it is to serve on, promote it with `pgctl failover`. To set its data aside: pgctl leave --local."
+        raise RequestRefused("the last server is a standby", hint=hint)
+    if os.path.exists(f"{os.path.realpath(member.data_dir)}.pgbackrest/{READ_ONLY_MARK}") and _archives(member):
+        hint = "Run `pgctl backup disable` first, or its WAL would fill the disk."
+        raise RequestRefused("the server archives to a repository that its cluster does not own", hint=hint)
     version = host.required_text(f"{member.data_dir}/PG_VERSION").strip()
     server, steps = _debian_server(member, here), tuple[Step, ...]()
     if server is None:
@@ -152,6 +164,10 @@ def _to_debian(member: Member, here: Host) -> tuple[tuple[Step, ...], str]:
         f"It is the last one: its server restarts as Debian's {server.name}, with all data, settings and passwords. "
         f"Nothing renews its certificate any more, {member.data_dir}/server.crt."
     )
+
+
+def _archives(member: Member) -> bool:
+    return ".pgbackrest/" in host.required_text(f"{member.data_dir}/postgresql.conf")
 
 
 def _runs(member: Member) -> bool:
