@@ -9,11 +9,11 @@ from pathlib import Path
 from tabulate import tabulate
 
 from tests.hosts.shell import Failed
-from tests.rehearsal import hosts, pages, procedures
+from tests.rehearsal import hosts, pages, procedures, restores
 from tests.rehearsal.procedures import Procedure
 from tests.rehearsal.stage import Outcome, Stage
 
-_HEAD = ("procedure", "page", "took", "gap: pooler", "port 5000", "allowed", "rows lost", "alerts", "result")
+_HEAD = ("procedure", "page", "took", "gap: pooler", "port 5000", "allowed", "rows lost", "alerts", "restored", "result")
 
 
 def perform(stage, procedure):
@@ -24,15 +24,18 @@ def perform(stage, procedure):
     try:
         if stage.writers:
             stage.cast()
+        history = restores.read_history(stage) if stage.writers else None
         stage.begin()
         act(stage, section)
         stage.judge(section, outcome)
+        if restores.read_history(stage) != history:
+            outcome.restored = restores.check(stage)
     except Failed as error:
         print(f"FAILED: {error}")
         result = f"FAILED: {str(error).splitlines()[0]}"
     gaps = [f"{each:.1f} s" for each in outcome.gaps] or ["", ""]
     took, alerts = f"{time.monotonic() - begun:.0f} s", " ".join(outcome.alerts)
-    return name, section.page.name, took, *gaps, f"{section.gap:g} s", outcome.lost, alerts, result
+    return name, section.page.name, took, *gaps, f"{section.gap:g} s", outcome.lost, alerts, outcome.restored, result
 
 
 def make(sections, stage, _):

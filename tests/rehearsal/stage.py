@@ -25,6 +25,8 @@ class Outcome:
     """Through the pooler, and through port 5000."""
     lost: int = 0
     alerts: tuple[str, ...] = ()
+    restored: int | None = None
+    """The rows that both kinds of restore had to have; None if the history has not changed."""
 
 
 class Stage:
