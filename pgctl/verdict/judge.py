@@ -14,7 +14,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_span
-from pgctl.verdict import checks, promotion, proxies, scheduled, sites
+from pgctl.verdict import checks, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
 from pgctl.verdict.sites import SiteLoss
@@ -102,6 +102,7 @@ def judge(reading: Reading) -> Verdict:
         *(line for extension in feature_extensions for line in extension.lines(reading)),
         *_fast_failover_line(reading),
         *_dcs_line(reading),
+        *kept_data.lines(reading),
         *((f"Site {loss.site}", loss.text) for loss in site_losses),
     )
     # The level and the summary follow from the other fields, so they are filled in last.

@@ -1,6 +1,7 @@
 """A real standby keeps its data until their replacement works, and always keeps its host's own files."""
 
 import os
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -8,7 +9,8 @@ import pytest
 
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Replacement
-from pgctl.postgresql.operations import clone
+from pgctl.postgresql import files
+from pgctl.postgresql.operations import clone, replaced_data, source_size
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import member, soon, stop_fast
@@ -81,6 +83,31 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
     assert Path(beta.look().replaced_data.path).is_dir() and Path(beta.section.data_dir, "pg_wal").resolve() == wal
     beta.server.remove_replaced_data(FOR_REPLACED_DATA)
     assert beta.look().replaced_data is None and not list(tmp_path.rglob("*replaced*"))
+
+
+def test_the_source_is_measured_and_no_failure_deletes_the_data(pair, tmp_path, monkeypatch):
+    alpha, beta = pair
+    alpha.sql("CREATE UNLOGGED TABLE public.cache AS SELECT generate_series(1, 100000) AS n")
+    Path(alpha.section.data_dir, "forgotten.dump").write_bytes(bytes(3 << 20))
+    conf = with_settings(beta.standby_conf(alpha, slot=False), basebackup=["no-sync"])
+    beta.server.clone(alpha.upstream(), conf)
+    data = Path(beta.section.data_dir)
+    measured = source_size.measure(beta.server.configured(conf), alpha.upstream())
+    assert measured.data == pytest.approx(files.size_of(data) - files.size_of(data / "pg_wal"), abs=1 << 20)
+    (data / "ours").touch()
+
+    def fails(conf, why):
+        with pytest.raises(ServerError, match=why):
+            beta.server.clone(alpha.upstream(), conf, replacing=MAY_DELETE_FIRST)
+        assert (data / "ours").exists() and not list(tmp_path.rglob("*replaced*"))
+
+    full = {"command": "sh -c 'echo No space left on device; exit 1'", "no_params": True}
+    fails(with_settings(conf, create_replica_methods=["full"], full=full), "No space left")
+    with monkeypatch.context() as patch:
+        patch.setattr(replaced_data, "shelter", lambda *_: os.rmdir(data))
+        fails(conf, "could not move")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(1 << 30, 0, 1 << 20))
+    fails(conf, "would free only")
 
 
 def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_files(pair):

@@ -99,6 +99,7 @@ def test_rows_that_nobody_else_has_are_kept(build):
     assert cluster.query(former, ROWS) == [(0,)]
     (aside,) = kept(cluster, former)
     assert os.stat(aside / "PG_VERSION").st_ino == before and str(aside) in cluster.log(former)
+    cluster.wait("status names them", lambda: f"rm -r {aside}" in cluster.pgctl("status", "-f", "json").stdout)
     cluster.wait("it is told what was lost", lambda: " transaction" in cluster.pgctl("history").stdout)
 
     # A server that cannot even recover proves nothing: it is kept until somebody orders a copy, and then beside it.

@@ -24,6 +24,7 @@ from pgctl.backup.rules import catalog as backup_lists
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal
+from pgctl.model import clone_plan
 from pgctl.model.backup import Ordinal
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -182,7 +183,10 @@ def _what_there_is(found: list[Backup], line: TimelineHistory) -> str:
 def _check_room(data_dir: Path, backup: Backup) -> None:
     """Raises if there is too little disk space. The present data may be removed."""
     room = files.disk_room(data_dir)
-    if room is not None and backup.size > room.free and backup.size > room.free + files.size_of(data_dir):
+    if room is None:
+        return
+    usable = room.free - clone_plan.reserve(room.total)
+    if backup.size > usable and backup.size > usable + files.size_of(data_dir):
         raise ServerError(
             f'the backup does not fit on the disk of "{data_dir}"',
             detail=f"it has {show_bytes(backup.size)}, and {show_bytes(room.free)} are free",

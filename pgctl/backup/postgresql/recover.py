@@ -19,8 +19,8 @@ from pathlib import Path
 from pgctl.backup import continuity
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
+from pgctl.model import clone_plan, outside_links
 from pgctl.model import lsn as lsns
-from pgctl.model import outside_links
 from pgctl.model import timeline as timelines
 from pgctl.model.permission import Permission
 from pgctl.model.server_config import ServerConfig
@@ -29,8 +29,9 @@ from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, parameters, recovery_target, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import disk_space, restored, script, staging, tablespaces
 from pgctl.postgresql.operations import remove_data as data_removal
-from pgctl.postgresql.operations import restored, script, staging, tablespaces
+from pgctl.postgresql.operations.disk_space import Need
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
@@ -55,7 +56,9 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
         staged = staging.prepare(data_dir, [], 0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
-        measured = _measuring(instance, staged, wanted.backup.size)
+        places = (data_dir, *(target for _, target in data_removal.linked_directories(data_dir)))
+        guarded = disk_space.guarded(instance, disk_space.volumes(map(Need, places), {}))
+        measured = _measuring(guarded, staged, wanted.backup.size)
         both_fit = _has_room_for_both(data_dir, wanted.backup)
 
         def look() -> bool:
@@ -84,7 +87,7 @@ def settle_staged(data_dir: Path) -> None:
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
     room = files.disk_room(data_dir)
-    return room is not None and backup.size > 0 and room.free > 1.1 * backup.size
+    return room is not None and backup.size > 0 and room.free - clone_plan.reserve(room.total) > 1.1 * backup.size
 
 
 def _remove_former(staged: Path, reason: str, permission: Permission | None) -> None:

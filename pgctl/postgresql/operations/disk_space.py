@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 from pgctl.model import clone_plan
 from pgctl.model.clone_plan import Volume
+from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import show_bytes
 
 BLOCK = 512
@@ -115,11 +116,19 @@ def guarded(instance: Instance, targets: Sequence[Volume]) -> Instance:
     return replace(instance, cancelled=cancelled, progress=progress)
 
 
-def require(directory: Path, size: int) -> None:
-    """Raises ServerError unless `size` more bytes fit into a directory. Raises OSError."""
-    if reason := clone_plan.why_too_large(volumes([Need(directory, size, size)], {})):
-        raise _stopped(reason)
+def require_for_wal(wal: Path, directory: Path) -> None:
+    """Raises NotBegun if moving this WAL to a directory on another file system would fill that. Raises OSError."""
+    if _device(wal) == _device(directory):
+        return
+    size = files.size_of(wal)
+    (volume,) = volumes([Need(directory, size, size)], {})
+    if volume.least > volume.usable:
+        raise NotBegun(
+            f'the WAL in "{wal}" does not fit into "{directory}"',
+            detail=f"it takes {show_bytes(size)}, and there is space for {show_bytes(max(0, volume.usable))}",
+            hint="Free or add disk space there.",
+        )
 
 
 def _stopped(detail: str) -> ServerError:
-    return ServerError("the clone was stopped before it filled the disk", detail=detail, hint=clone_plan.HINT)
+    return ServerError("copying was stopped before it filled the disk", detail=detail, hint=clone_plan.HINT)

@@ -10,7 +10,7 @@ import shutil
 from pathlib import Path
 
 from pgctl.postgresql import files
-from pgctl.postgresql.operations import remove_data
+from pgctl.postgresql.operations import disk_space, remove_data
 from pgctl.primitives.errors import NotBegun, explained
 from pgctl.primitives.units import Wall
 
@@ -35,7 +35,7 @@ def mark(data_dir: Path) -> Path:
 
 
 def check(data_dir: Path) -> None:
-    """Raises NotBegun if there are too many already, or if the directory cannot be renamed."""
+    """Raises NotBegun if there are too many already, if the directory cannot be renamed, or if its WAL cannot move along."""
     place = data_dir.resolve()
     mounted = next((path for path in (place, place / "pg_wal") if os.path.ismount(path)), None)
     if mounted is not None or not os.access(place.parent, os.W_OK):
@@ -45,6 +45,9 @@ def check(data_dir: Path) -> None:
             hint="Copy by hand what only this member has, if it is needed, and run `pgctl reinit`.",
         )
     _check_number(data_dir)
+    with files.writing(place):
+        if (wal := remove_data.wal_elsewhere(place)) is not None:
+            disk_space.require_for_wal(wal, place)
 
 
 def _check_number(data_dir: Path) -> None:
@@ -97,6 +100,7 @@ def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
     goal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"
     message = f'there is WAL in "{wal}" without its data directory, and it could not be set aside'
     with explained(message, hint="Move it away by hand, or delete it if you do not need it."):
+        disk_space.require_for_wal(wal, goal)
         goal.parent.mkdir(mode=0o700)
         remove_data.copy_wal(wal, goal)
         remove_data.empty(wal)

@@ -106,8 +106,7 @@ def put_wal(copy: Path, place: Path | None, data_dir: Path) -> None:
     wal = copy / "pg_wal"
     if place is None or wal.is_symlink() or place == wal:
         return
-    if place.stat().st_dev != wal.stat().st_dev:
-        disk_space.require(place, files.size_of(wal))
+    disk_space.require_for_wal(wal, place)
     for entry in wal.iterdir():
         shutil.move(entry, place / entry.name)
     os.sync()  # it may have come from another file system

@@ -10,6 +10,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
+from pgctl.model import clone_plan
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import of_reinit, reinit_step
@@ -19,8 +20,20 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import schema
 
-_CHECK_WITHIN = 30.0
-"""Seconds for a member to measure its data."""
+_NO_PLAN = "its agent does not say that it can keep them"
+
+
+class Plans(NamedTuple):
+    """What the members have found by measuring their disks and the source. Each field has a reason by member name."""
+
+    refusals: dict[str, str]
+    data_go_first: dict[str, str]
+    unknown: dict[str, str]
+
+    @property
+    def at_risk(self) -> dict[str, str]:
+        """An agent without a plan may be Patroni, which always deletes first."""
+        return self.unknown | self.data_go_first
 
 
 class Before(NamedTuple):
@@ -51,26 +64,33 @@ def reinit(
     """Replace a member's data by a new clone.
 
     Use it for a standby that can no longer follow the leader. If the disk has space for both, the present data are kept
-    until the clone works. --force does not ask, and also cancels what the member's agent is doing now.
+    until the clone works. A clone that cannot fit is refused. --force does not ask, and also cancels what the member's
+    agent is doing now.
     """
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
     listed = ", ".join(member.name for member in members)
+    body = {"force": force, "from_leader": from_leader} | ({"accept_data_loss": True} if accept_data_loss else {})
+    plans = _ask_for_plans(context, members, body)
+    refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if dry_run:
         unready = forecast.unready(context, members, busy=not force)
-        predicted = of_reinit(cluster, members, unready, _why_data_go_first(context, members))
+        predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk)
         return context.print_output(forecast.render(cluster.scope, predicted))
+    if refusals:
+        detail = "; ".join(f"{name} {refusal}" for name, refusal in refusals.items())
+        raise PgctlError(
+            "the reinitialization is not possible, and nothing was changed", detail=detail, hint=clone_plan.HINT
+        )
     risks = [_risk(cluster, member) for member in members if accept_data_loss]
     if force:
-        context.print_message(*risks)
+        context.print_message(*(reinit_step(name, reason) for name, reason in plans.data_go_first.items()), *risks)
     else:
-        first = _why_data_go_first(context, members)
-        steps = [reinit_step(member.name, first.get(member.name)) for member in members]
+        steps = [reinit_step(member.name, plans.at_risk.get(member.name)) for member in members]
         forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps, *risks)
     before = _read_before(context, members) if wait else {}
     context.sent_requests.append(f"reinitialization of {listed}")
-    body = {"force": force, "from_leader": from_leader} | ({"accept_data_loss": True} if accept_data_loss else {})
-    results = list(map(explain_result, member_operations.send(context, members, "POST", schema.REINITIALIZE, body, 35.0)))
+    results = _request(context, members, body, plans)
     if wait:
         started = [
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
@@ -82,16 +102,32 @@ def reinit(
     return context.print_output(member_operations.render([_only_started(result) for result in results]))
 
 
-def _why_data_go_first(context: CommandContext, members: Sequence[Member]) -> dict[str, str]:
-    """Asks the members whether they can keep their data during a clone. Returns the reason of each one that may not."""
-    reasons = {}
-    for result in member_operations.send(context, members, "POST", schema.REINITIALIZE_CHECK, {}, _CHECK_WITHIN):
+def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Mapping[str, bool]) -> Plans:
+    """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
+    statuses = member_operations.ask_status(context, members)
+    alive = [member for member, status in zip(members, statuses, strict=True) if status.body]
+    plans = Plans({}, {}, {member.name: _NO_PLAN for member in members})
+    for result in member_operations.send(context, alive, "POST", schema.REINITIALIZE_CHECK, body, clone_plan.ANSWER_WITHIN):
         answer = json_values.fields(json_values.load(result.body))
-        if "data_go_first" not in answer:
-            reasons[result.member] = "its agent does not say that it can keep them"
-        elif answer["data_go_first"]:
-            reasons[result.member] = str(answer["data_go_first"])
-    return reasons
+        if "data_go_first" in answer:
+            del plans.unknown[result.member]
+        if answer.get("refusal"):
+            plans.refusals[result.member] = str(answer["refusal"])
+        elif answer.get("data_go_first"):
+            plans.data_go_first[result.member] = str(answer["data_go_first"])
+    return plans
+
+
+def _request(context: CommandContext, members: Sequence[Member], body: dict[str, bool], plans: Plans) -> list[MemberResult]:
+    """Sends the requests. A member may delete its data first only if it has planned that, and the operator was told."""
+    calls = [
+        member_operations.request(
+            member, "POST", schema.REINITIALIZE, body | {"keep_data": member.name not in plans.data_go_first}
+        )
+        for member in members
+    ]
+    answers = context.client.call_all(calls, budget=context.budget(35.0))
+    return [explain_result(member_operations.read_answer(answer)) for answer in answers]
 
 
 def _risk(cluster: Cluster, member: Member) -> str:

@@ -1,0 +1,26 @@
+"""The line of `pgctl status` about data that members keep aside until an operator deletes them. Pure."""
+
+import shlex
+from collections.abc import Iterator
+
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_bytes
+from pgctl.verdict.reading import Reading, own_fields
+
+
+def lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields the line with its label, if any member keeps such data."""
+    if copies := [text for answer in reading.answers for text in _copies(answer)]:
+        yield "Old data", "; ".join(copies)
+
+
+def _copies(answer: PeerStatus) -> Iterator[str]:
+    for kept in json_values.rows(own_fields(answer).get("kept_data")):
+        paths = kept.get("paths")
+        if not isinstance(paths, list) or not paths:
+            continue
+        size = json_values.integer(kept.get("size"))
+        amount = "data of unknown size" if size is None else show_bytes(size)
+        removal = shlex.join(["rm", "-r", *map(str, paths)])
+        yield f"{answer.name} keeps {amount} aside (when you no longer need them, run `{removal}` on its host)"
