@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.model.clone_plan import Volume
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Replacement
 from pgctl.postgresql import files
-from pgctl.postgresql.operations import clone, replaced_data, source_size
+from pgctl.postgresql.operations import clone, disk_space, replaced_data, source_size, staging
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import member, soon, stop_fast
@@ -96,21 +97,21 @@ def test_the_source_is_measured_and_no_failure_deletes_the_data(pair, tmp_path, 
     assert measured.data == pytest.approx(files.size_of(data) - files.size_of(data / "pg_wal"), abs=1 << 20)
     (data / "ours").touch()
 
-    def fails(conf, why):
+    def fails(why):
         with pytest.raises(ServerError, match=why):
             beta.server.clone(alpha.upstream(), conf, replacing=MAY_DELETE_FIRST)
         assert (data / "ours").exists() and not list(tmp_path.rglob("*replaced*"))
 
-    full = {"command": "sh -c 'echo No space left on device; exit 1'", "no_params": True}
-    fails(with_settings(conf, create_replica_methods=["full"], full=full), "No space left")
     with monkeypatch.context() as patch:
+        patch.setattr(staging, "finish", lambda _: Path("/dev/full").write_bytes(b"x"))
+        fails("No space left")
         patch.setattr(replaced_data, "shelter", lambda *_: os.rmdir(data))
-        fails(conf, "could not move")
+        fails("could not move")
     monkeypatch.setattr(shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(1 << 30, 0, 1 << 20))
-    fails(conf, "would free only")
+    fails("would free only")
 
 
-def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_files(pair):
+def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_files(pair, monkeypatch):
     alpha, beta = pair
     alpha.sql("CREATE TABLE public.t (n int)")
     beta.clone_of(alpha)
@@ -133,6 +134,10 @@ def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_
     stop_fast(beta)
     assert beta.server.own_wal(alpha.upstream(), Seconds(PATIENCE)).commits == 5
 
+    with monkeypatch.context() as patch, pytest.raises(ServerError, match="before it filled the disk"):
+        patch.setattr(disk_space, "volumes", lambda *_: [Volume(beta.section.data_dir, 1 << 29, 1 << 30)])
+        patch.setattr(shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(1 << 30, 0, 40 << 20))
+        beta.server.rewind(alpha.upstream(), conf)
     beta.server.rewind(alpha.upstream(), conf)
     beta.server.start(conf, deadline=soon())
     assert owners() == {"beta"}

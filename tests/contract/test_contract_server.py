@@ -985,7 +985,7 @@ def test_a_method_that_keeps_data_finds_it(pair, tmp_path):
     conf = beta.standby_conf(alpha)
     conf = replace(conf, postgresql={**conf.postgresql, **methods})
     with (data / "PG_VERSION").open() as old:  # held open: else a new file may get its number
-        beta.server.clone(alpha.upstream(beta), conf, replacing=Replacement("an order"))
+        beta.server.clone(alpha.upstream(beta), conf, replacing=Replacement("an order", permission=FOR_PRESENT_DATA))
         assert seen.read_text() == "there\n" and not os.path.samestat(os.fstat(old.fileno()), (data / "PG_VERSION").stat())
     beta.server.start(conf, deadline=soon())
     assert beta.caught_up(alpha)

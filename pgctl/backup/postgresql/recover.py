@@ -31,7 +31,6 @@ from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, restored, script, staging, tablespaces
 from pgctl.postgresql.operations import remove_data as data_removal
-from pgctl.postgresql.operations.disk_space import Need
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
@@ -56,9 +55,7 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
         staged = staging.prepare(data_dir, [], 0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
-        places = (data_dir, *(target for _, target in data_removal.linked_directories(data_dir)))
-        guarded = disk_space.guarded(instance, disk_space.volumes(map(Need, places), {}))
-        measured = _measuring(guarded, staged, wanted.backup.size)
+        measured = _measuring(disk_space.guarded_in_place(instance), staged, wanted.backup.size)
         both_fit = _has_room_for_both(data_dir, wanted.backup)
 
         def look() -> bool:

@@ -1,4 +1,4 @@
-"""Measures the file systems that a clone writes to, and ends the clone before one of them is full."""
+"""Measures the file systems that a clone, a restore or a rewind writes to, and ends it before one of them is full."""
 
 import os
 import re
@@ -114,6 +114,13 @@ def guarded(instance: Instance, targets: Sequence[Volume]) -> Instance:
         instance.progress(line)
 
     return replace(instance, cancelled=cancelled, progress=progress)
+
+
+def guarded_in_place(instance: Instance) -> Instance:
+    """Returns the instance with a guard of the file systems that its data are on now. Raises ServerError."""
+    with files.writing(instance.data_dir):
+        places = (instance.data_dir, instance.wal_dir, *instance.data_dir.glob("pg_tblspc/*"))
+        return guarded(instance, volumes((Need(place.resolve()) for place in places), {}))
 
 
 def require_for_wal(wal: Path, directory: Path) -> None:

@@ -21,7 +21,7 @@ from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import login, rewind_source
+from pgctl.postgresql.operations import disk_space, login, rewind_source
 from pgctl.postgresql.process import fallback, permissions, rewinding
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
@@ -74,7 +74,7 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
                 _finish_recovery(instance)
             # The leader of a synchronous cluster chooses the moment itself (`ha.sync.first_checkpoint`).
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
-            _run(instance, source, timeline, conf)
+            _run(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
         config_files.signals(instance, standby=True)
         settings_copy.remove(instance.data_dir)
