@@ -28,6 +28,8 @@ SYNC =
 # make chaos, make overload: FAST=1 turns fast failover on
 FAST =
 FIRST = 0
+# make chaos: BUSY=0.1 plays on a tenth of the busy cluster of make bench
+BUSY =
 
 # make mutate: RULES="lead down.60", and how many seeds the simulator plays against each mutant
 RULES =
@@ -46,11 +48,11 @@ help:
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make docs-site  the manual as a searchable site, in build/site'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
-	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, FIRST=0)'
+	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, BUSY=0.1, FIRST=0)'
 	@echo 'make overload   a real cluster under heavy overload, which must cause no failover and no restart (MINUTES=30, DCS=etcd3)'
 	@echo 'make mutate     each rule broken in turn, and what notices (RULES="lead ...", SEEDS=2 for the simulator too)'
 	@echo 'make fuzz       odd input for every parser, other than that of the tests (EXAMPLES=20000)'
-	@echo 'make bench      the benchmarks (PEER=patroni: the same life beside a released Patroni, in ratios)'
+	@echo 'make bench      the benchmarks (PEER=patroni: the table of README, idle and busy, beside a released Patroni)'
 	@echo 'make services   PostgreSQL, etcd, Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman, Prometheus and a browser, by apt'
 	@echo 'make deb        a package for hosts with this release of Debian or Ubuntu'
 	@echo 'make dist       that package, a wheel and a source archive, with checksums'
@@ -89,8 +91,11 @@ docs-site:
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)
 
+# The slow disk of a busy cluster is a small C library.
+NEED_CC = (. scripts/lib.sh; command -v cc >/dev/null || install_packages gcc libc6-dev)
+
 chaos:
-	@scripts/run.sh python -m tests.chaos --minutes $(MINUTES) --seed $(SEED) --first $(FIRST) $(if $(DCS),--dcs $(DCS)) $(if $(SYNC),--sync) $(if $(FAST),--fast-failover)
+	@$(if $(BUSY),$(NEED_CC) &&) scripts/run.sh python -m tests.chaos --minutes $(MINUTES) --seed $(SEED) --first $(FIRST) $(if $(DCS),--dcs $(DCS)) $(if $(SYNC),--sync) $(if $(BUSY),--busy $(BUSY)) $(if $(FAST),--fast-failover)
 
 overload:
 	@scripts/run.sh python -m tests.e2e.overload --minutes $(MINUTES) $(if $(DCS),--dcs $(DCS)) $(if $(FAST),--fast-failover)
@@ -102,7 +107,7 @@ fuzz: venv
 	@PGCTL_EXAMPLES=$(EXAMPLES) .venv/bin/python -m pytest -q -n 0 --timeout 0 tests/properties/test_property_parsers.py tests/properties/test_property_codec.py $(PYTEST_ARGS)
 
 bench:
-	@$(if $(PEER),(. scripts/lib.sh; command -v wrk >/dev/null || install_packages wrk) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
+	@$(if $(PEER),$(NEED_CC) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
 	@$(if $(PEER)$(BENCH_ARGS),,if [ "$$(id -u)" = 0 ]; then IP=4 scripts/hosts-test.sh cost downtime; else echo 'idle and lost hosts were not measured: that needs root'; fi)
 
 services:

@@ -3,16 +3,13 @@
 `--first N` begins with the round N of the seed, to play one again. Ends with 1 when an invariant was broken.
 """
 
-import os
-import signal
 import sys
 import tempfile
 from pathlib import Path
 
 import click
 
-from tests.chaos import play
-from tests.chaos.hosts import APART
+from tests.chaos import busy, hosts, play
 
 
 @click.command()
@@ -23,13 +20,15 @@ from tests.chaos.hosts import APART
 @click.option("--dcs", default="etcd3", show_default=True)
 @click.option("--sync", is_flag=True, help="With synchronous replication.")
 @click.option("--fast-failover", "fast", is_flag=True, help="With that setting; it needs --sync.")
-def main(minutes: float, seed: int, first: int, rounds: int, dcs: str, sync: bool, fast: bool) -> None:
-    if "CHAOS_USER" not in os.environ:
-        os.environ.update(CHAOS_USER=str(os.getuid()), CHAOS_GROUP=str(os.getgid()))
-        os.execvp(APART[0], [*APART, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the first process of a namespace would not hear of it
+@click.option(
+    "--busy", "scale", type=click.FloatRange(0, min_open=True), help="On a busy cluster; 1 is that of `make bench`."
+)
+def main(minutes: float, seed: int, first: int, rounds: int, dcs: str, sync: bool, fast: bool, scale: float | None) -> None:
+    hosts.move_apart("tests.chaos")
+    size = busy.FULL.scaled(scale) if scale else None
+    numbers = range(first, first + rounds)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        sys.exit(play.play(Path(directory), dcs, seed, range(first, first + rounds), minutes, synchronous=sync, fast=fast))
+        sys.exit(play.play(Path(directory), dcs, seed, numbers, minutes, synchronous=sync, fast=fast, size=size))
 
 
 if __name__ == "__main__":

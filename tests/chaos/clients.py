@@ -54,7 +54,7 @@ class _Session:
         try:
             with self._open.cursor() as cursor:
                 cursor.execute(statement)
-                return cursor.fetchall()
+                return cursor.fetchall() if cursor.description else []
         except psycopg2.Error:
             self.close()
             raise

@@ -17,7 +17,7 @@ from psycopg2.extensions import connection as Connection
 
 from pgctl.cli.demo import plan as plans
 from tests.chaos.clients import Consumer
-from tests.chaos.hosts import Host, mount, unmount
+from tests.chaos.hosts import DISK, Host, mount, unmount
 from tests.contract.proxy import Proxy
 from tests.e2e.cluster import START
 from tests.e2e.served import Outside, ServedCluster
@@ -70,10 +70,15 @@ def archiving(archive: Path) -> dict[str, object]:
 class HostsCluster(ServedCluster):
     """Started by `start`, with its hosts. The way from the members to the store is `proxy`."""
 
+    disk_size = DISK
+    archive_size = ARCHIVE
+    prefix: Sequence[str] = ()
+    """What an agent's command begins with."""
+
     def __init__(self, directory: Path, store: Outside, proxy: Proxy, settings: Mapping[str, object]) -> None:
         self.archive = directory / "archive"
-        mount(self.archive, ARCHIVE)
-        super().__init__(str(directory / "cluster"), store, settings={**settings, "postgresql": archiving(self.archive)})
+        mount(self.archive, self.archive_size)
+        super().__init__(str(directory / "cluster"), store, settings={**settings, "postgresql": self.server_settings()})
         self.proxy = proxy
         self.consumer = Consumer()
         self._led = time.monotonic()
@@ -88,9 +93,12 @@ class HostsCluster(ServedCluster):
         self.settings = directory / "settings.yaml"
         """The cluster-wide ones, as they were at the beginning."""
         set_wait_callback(give_up_in_time)
-        self.hosts = {name: Host(at + 1, Path(self.plan.path(name))) for at, name in enumerate(self.names)}
+        self.hosts = {name: Host(at + 1, Path(self.plan.path(name)), self.disk_size) for at, name in enumerate(self.names)}
         for name in self.names:
             self.install(name)
+
+    def server_settings(self) -> dict[str, object]:
+        return archiving(self.archive)
 
     def install(self, name: str) -> None:
         """Writes the agent's file on its host, with the host's own address. One that joins a cluster creates none."""
@@ -111,7 +119,7 @@ class HostsCluster(ServedCluster):
         return self
 
     def boot(self, name: str) -> None:
-        program = [sys.executable, "-m", "pgctl.agent.main", self.plan.agent_file(self.plan.node(name))]
+        program = [*self.prefix, sys.executable, "-m", "pgctl.agent.main", self.plan.agent_file(self.plan.node(name))]
         self.hosts[name].boot(program, self.logs / name)
 
     def stop(self) -> None:
@@ -175,6 +183,10 @@ class HostsCluster(ServedCluster):
 
     def log(self, name: str) -> str:
         return (self.logs / name).read_text(encoding="utf-8", errors="replace")
+
+    def prepare_round(self) -> None:
+        self.mark()
+        self.tidy_archive()
 
     def tidy_archive(self) -> None:
         """Keeps the newest WAL: nobody needs the rest when all is well."""

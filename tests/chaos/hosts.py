@@ -7,6 +7,7 @@ loses power at one blow, and its neighbours hear nothing of it. Its disk is memo
 import os
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -32,10 +33,28 @@ mount -t tmpfs none /dev/shm
 mount -t tmpfs none "$1"
 cat /proc/sys/kernel/random/uuid >"$1/boot_id"
 mount --bind "$1/boot_id" /proc/sys/kernel/random/boot_id
-shift
+[ "$2" = 0 ] || echo "$2" >/proc/sys/kernel/ns_last_pid
+shift 2
 exec unshare --user --map-user="$CHAOS_USER" --map-group="$CHAOS_GROUP" \
     sh -c 'while :; do "$@"; sleep 1; done' sh "$@"
 """
+
+
+def is_apart() -> bool:
+    return "CHAOS_USER" in os.environ
+
+
+def move_apart(module: str) -> None:
+    """Starts this program again in namespaces of its own, unless it runs there. All its processes then end with it."""
+    if not is_apart():
+        os.environ.update(CHAOS_USER=str(os.getuid()), CHAOS_GROUP=str(os.getgid()))
+        os.execvp(APART[0], [*APART, sys.executable, "-m", module, *sys.argv[1:]])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the first process of a namespace would not hear of it
+
+
+def as_user(*command: str) -> Sequence[str]:
+    """Returns a command that runs as the user who called `move_apart`, and not as the namespace's root."""
+    return ("unshare", "--user", "--map-user", os.environ["CHAOS_USER"], "--map-group", os.environ["CHAOS_GROUP"], *command)
 
 
 def ip(*words: str) -> None:
@@ -64,9 +83,10 @@ def unmount(place: Path) -> None:
 
 
 class Host:
-    """One host, switched off at first. Its disk is mounted at `disk`."""
+    """One host, switched off at first. Its disk of `size` MiB is mounted at `disk`."""
 
-    def __init__(self, number: int, disk: Path) -> None:
+    def __init__(self, number: int, disk: Path, size: int = DISK) -> None:
+        self._size = size
         self.address, self.disk = f"10.77.0.{number}", disk
         self._card, self._space = f"card{number}", f"host{number}"
         self._machine: subprocess.Popen[bytes] | None = None
@@ -81,7 +101,7 @@ class Host:
     def new_disk(self) -> None:
         """An empty one in place of what it had."""
         unmount(self.disk)
-        mount(self.disk, DISK)
+        mount(self.disk, self._size)
 
     def remove(self) -> None:
         """Nothing of it is left."""
@@ -94,14 +114,15 @@ class Host:
     def runs(self) -> bool:
         return self._machine is not None
 
-    def boot(self, program: Sequence[str], log: Path) -> None:
+    def boot(self, program: Sequence[str], log: Path, *, pids_above: int = 0) -> None:
         """Switches it on. `program` is started, and started again whenever it ends."""
         if self.runs:
             return
         run = self.disk / "run"
         run.mkdir(exist_ok=True)
         apart = ["unshare", "--pid", "--ipc", "--mount", "--fork", "--kill-child", "--mount-proc"]
-        command = ["nsenter", f"--net=/run/netns/{self._space}", *apart, "sh", "-euc", _BOOT, "sh", str(run), *program]
+        script = ["sh", "-euc", _BOOT, "sh", str(run), str(pids_above), *program]
+        command = ["nsenter", f"--net=/run/netns/{self._space}", *apart, *script]
         ip("link", "set", self._card, "up")
         with log.open("ab") as output:
             self._machine = subprocess.Popen(

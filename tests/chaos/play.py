@@ -15,6 +15,8 @@ import psycopg2
 
 from pgctl.model import events as event_history
 from tests.chaos import clients, invariants, status
+from tests.chaos.busy import Size
+from tests.chaos.busy_cluster import BusyCluster
 from tests.chaos.clients import Consumer, Pulse
 from tests.chaos.cluster import HostsCluster
 from tests.chaos.faults import POWER_CUT, Fault, again_and_again
@@ -227,34 +229,36 @@ def from_hosts(options: Mapping[str, object]) -> Mapping[str, object]:
 
 
 @contextmanager
-def served(directory: Path, dcs: str, settings: Mapping[str, object]) -> Iterator[HostsCluster]:
-    """A healthy cluster and its store, both new."""
+def served(directory: Path, dcs: str, settings: Mapping[str, object], size: Size | None) -> Iterator[HostsCluster]:
+    """A healthy cluster and its store, both new. With a `size` the cluster is busy."""
     launcher, place = LAUNCHERS[dcs], directory / "store"
     place.mkdir(parents=True)
     with launcher.serve(place) as server, closing(Proxy(server.port, STORE)) as between:
         options = {**launcher.options(server, between.port), **launcher.apart(server, "chaos")}
-        cluster = HostsCluster(directory, Outside(dcs, server, from_hosts(options)), between, settings)
+        arguments = (directory, Outside(dcs, server, from_hosts(options)), between, settings)
+        cluster = BusyCluster(*arguments, size) if size else HostsCluster(*arguments)
         with cluster.running():
             yield cluster
 
 
-def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *, synchronous: bool, fast: bool) -> int:
+def play(
+    directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *, synchronous: bool, fast: bool, size: Size | None
+) -> int:
     """Until the time is over; a cluster that has broken an invariant is replaced by a new one. Returns 1 when one has."""
     lay_cables()
-    say(f"seed {seed}, {dcs}, {'synchronous' if synchronous else 'asynchronous'}")
+    say(f"seed {seed}, {dcs}, {'synchronous' if synchronous else 'asynchronous'}, {size or 'a tiny database'}")
     until = time.monotonic() + 60 * minutes
     settings = {**SETTINGS, "synchronous_mode": synchronous, "fast_failover": fast}
     left = takewhile(lambda _: time.monotonic() < until, rounds)
     faults = broken = 0
     for first in left:
         with (
-            served(directory / str(first), dcs, settings) as cluster,
+            served(directory / str(first), dcs, settings, size) as cluster,
             Judge(cluster, synchronous=synchronous, fast=fast) as judge,
         ):
             for number in chain([first], left):
                 say(f"round {number}")
-                cluster.mark()
-                cluster.tidy_archive()
+                cluster.prepare_round()
                 events = round_of(seed, number)
                 faults += len(events)
                 try:
