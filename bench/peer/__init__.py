@@ -1,0 +1,1 @@
+"""The table of README: pgctl beside a released Patroni, on an idle and on a busy cluster."""
