@@ -70,9 +70,9 @@ class Cluster:
                 self.hosts[name] = Host(number, self._directory / name, install.DISK_GIB << 10)
                 stack.callback(self.hosts[name].remove)
                 stack.callback(self._disconnect, name)
-            install.write_files(self.tool, {name: host.disk for name, host in self.hosts.items()}, self.logs, self.size)
             with ThreadPoolExecutor() as threads:
                 list(threads.map(self._copy, itertools.repeat(data), self.names))
+            install.write_files(self.tool, {name: host.disk for name, host in self.hosts.items()}, self.logs, self.size)
             for name in self.names:
                 self.boot(name)
             self.wait("etcd has recorded the cluster", lambda: install.record_cluster(self.hosts[install.FIRST].disk))

@@ -1,6 +1,8 @@
 """What a host begins with: the files that `pgctl setup` and `join` write, and data that is built once."""
 
 import json
+import platform
+import re
 import secrets
 import struct
 import subprocess
@@ -47,7 +49,9 @@ def layout_of(disk: Path) -> Layout:
 def agent_document(tool: str, name: str, disk: Path, size: Size | None) -> dict[str, Any]:
     """Returns the first host's file as `setup` writes it, with only those changes that the tool or the size needs."""
     host = facts.Host(name, (), (), (), (), is_root=True, memory=MEMORY_GIB << 30, data_space=DISK_GIB << 30)
-    parameters = defaults.parameters(host, SCOPE)
+    kernel = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
+    major = int((disk / "data/PG_VERSION").read_text())
+    parameters = defaults.parameters(host, SCOPE) | defaults.crash_recovery(host._replace(kernel=kernel), major)
     rules = defaults.rules()
     if size:
         parameters["max_connections"] = str(int(parameters["max_connections"]) + size.sessions)
@@ -61,6 +65,8 @@ def agent_document(tool: str, name: str, disk: Path, size: Size | None) -> dict[
     if tool == PATRONI:
         settings = document["bootstrap"]["dcs"]
         settings["ttl"] = max(settings["ttl"], PATRONIS_LEAST_TTL)
+        if settings.pop("failover_on_crash", False):
+            settings["primary_start_timeout"] = 0
         settings["postgresql"]["remove_data_directory_on_rewind_failure"] = True  # pgctl clones then, too
     return document
 

@@ -4,7 +4,9 @@ import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from psycopg2.errors import QueryCanceled
 
 from bench.peer import install
 from bench.peer.client import Client, Commit
@@ -18,8 +20,9 @@ from tests.e2e.cluster import command_line
 from tests.e2e.split_brain import SplitBrainDetector
 from tests.signals import send_all
 
-_REPLAYING = busy.SLOW._replace(reads=800)
-"""It stands for a replay that waits for pages from the disk. The full batch job then takes about 15 s to replay."""
+_REPLAY_LEFT = 15
+"""Seconds after a batch job, at any size. Slow reads of WAL stand for a replay that waits for pages from the disk."""
+_PAGES_TO_REPLAY = "SELECT (max(pg_current_wal_lsn() - replay_lsn) / 8192)::int FROM pg_stat_replication"
 _AFTERMATH = 2.0
 """Seconds for which the client is watched after writes have resumed, because they may stall again."""
 _LEFT_ALONE = 5.0
@@ -111,13 +114,18 @@ class Trial:
             within(0.2, lambda: len(self.client.commits) > under_way or cluster.query(primary, _WAITING), 0.005)
             return bool(cluster.query(primary, _WAITING))
 
+    def begin_checkpoint(self) -> None:
+        """A busy server is nearly always in one. It saves the slots' positions, so they no longer keep the older WAL."""
+        with closing(self.cluster.connect(self.old)) as session, suppress(QueryCanceled):
+            session.cursor().execute("SET statement_timeout = '300ms'; CHECKPOINT")
+
     def lose_host(self) -> None:
         """Cuts the power of a primary that has WAL which no standby has, so that it cannot simply follow."""
         self.host.signal("walsender", signal.SIGSTOP)
         self.run("INSERT INTO commits VALUES (-1)")
         self.cluster.cut_power(self.old)
 
-    def rejoin(self) -> Figure:
+    def rejoin(self, patience: float) -> Figure:
         """Boots the lost host, and returns the time until it streams."""
         cluster = self.cluster
         new = self.resumption().member
@@ -125,8 +133,8 @@ class Trial:
         inode = base.stat().st_ino
         begun = time.monotonic()
         cluster.boot(self.old)
-        streams = within(cluster.patience, lambda: self.old in cluster.standbys(new))
-        took = time.monotonic() - begun if streams else cluster.patience
+        streams = within(patience, lambda: self.old in cluster.standbys(new))
+        took = time.monotonic() - begun if streams else patience
         if not base.exists() or base.stat().st_ino != inode:
             return Figure(took, is_capped=not streams, remark="by a full clone")
         return Figure(took, is_capped=not streams, remark="by a rewind" if streams else "")
@@ -147,10 +155,11 @@ def switchover(trial: Trial) -> Iterator[Figure]:
 
 def switchover_after_batch(trial: Trial) -> Iterator[Figure]:
     trial.run("CHECKPOINT")
-    with trial.serving(_REPLAYING._replace(writes=0)):
+    with trial.serving(Speed(reads=20)):
         trial.run(busy.BATCH)
         trial.run("CHECKPOINT")  # or the standbys would catch up during the switchover's own
-        trial.cluster.disk.limit(_REPLAYING)
+        ((pages,),) = trial.cluster.query(trial.old, _PAGES_TO_REPLAY)
+        trial.cluster.disk.limit(busy.SLOW._replace(reads=20 + pages // _REPLAY_LEFT))
         trial.client.watch_from_now()
         with trial.switching():
             yield trial.downtime()
@@ -188,9 +197,10 @@ def lose_host(trial: Trial) -> Iterator[Figure]:
         trial.run(_MUCH_WAL)
         trial.cluster.wait_replayed(trial.old)
     with trial.serving():
+        trial.begin_checkpoint()
         trial.lose_host()
         yield trial.downtime()
-        yield trial.rejoin()
+        yield trial.rejoin(2 * trial.cluster.patience)  # a crash recovery, and then a rewind or a clone
 
 
 def lose_host_with_many_files(trial: Trial) -> Iterator[Figure]:
@@ -204,7 +214,7 @@ def lose_host_with_many_files(trial: Trial) -> Iterator[Figure]:
         cluster.wait(f"a restartpoint on {name}", lambda name=name: cluster.query(name, "CHECKPOINT") == [])
     with trial.serving():
         trial.lose_host()
-        yield trial.rejoin()
+        yield trial.rejoin(cluster.patience)
 
 
 def harm_agent(number: signal.Signals, trial: Trial) -> Iterator[Figure]:

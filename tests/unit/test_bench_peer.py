@@ -1,7 +1,6 @@
 """The table beside Patroni: a wait that was given up, or a row that failed, never reads as a good figure."""
 
 from contextlib import nullcontext
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -66,9 +65,11 @@ def test_a_cluster_that_does_not_start_fails_its_rows():
     assert column.cells == {"`list`": [None], "`--help`": [None]}
 
 
-def test_both_tools_get_the_servers_of_setup():
+def test_both_tools_get_the_servers_of_setup(tmp_path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/PG_VERSION").write_text("15\n")
     ours, theirs = (
-        install.agent_document(tool, "db1", Path("/disk"), busy.FULL)["bootstrap"]["dcs"] for tool in ("pgctl", "patroni")
+        install.agent_document(tool, "db1", tmp_path, busy.FULL)["bootstrap"]["dcs"] for tool in ("pgctl", "patroni")
     )
     parameters = ours["postgresql"]["parameters"]
     assert NEW_CLUSTER.items() <= ours.items()
