@@ -339,6 +339,17 @@ def accepts(host: str, port: int, patience: Seconds) -> bool:
     return True
 
 
+def speaks_tls(url: str, patience: Seconds) -> bool:
+    """Returns whether the URL's server presents a certificate. No CA is trusted, so the handshake ends there."""
+    server, _ = _split(url)
+    try:
+        with socket.create_connection((server.host, server.port), patience / 2) as wire:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(wire, server_hostname=server.host).close()
+    except (OSError, ValueError) as error:
+        return isinstance(error, ssl.SSLCertVerificationError)
+    return True
+
+
 def is_own_address(address: str) -> bool:
     """Returns whether an IP address is on an interface of this host, for it is then its own source. Nothing is sent."""
     try:
@@ -394,6 +405,8 @@ def _reason(error: BaseException) -> str:
         return "timed out"
     if isinstance(error, IncompleteRead):
         return "the other side closed the connection"
+    if getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
+        return "it does not speak TLS"
     if refusal := getattr(error, "verify_message", ""):  # an ssl.SSLCertVerificationError
         return f"certificate not accepted ({refusal})"
     return error.strerror.lower() if isinstance(error, OSError) and error.strerror else str(error)

@@ -4,6 +4,7 @@ Whatever is wrong with them, the store cannot be used: nobody is told that a lea
 said, with what to do, and no secret is shown.
 """
 
+import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
@@ -133,6 +134,14 @@ def test_without_a_certificate_nobody_gets_in(secured: Secured) -> None:
 def test_a_server_of_an_unknown_authority_is_not_talked_to(secured: Secured, tmp_path: Path) -> None:
     stranger = Authority(tmp_path / "other")
     refused(secured.open(**{**secured.authority.client(), "cacert": stranger.cacert}), "certificate")
+
+
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=pytest.mark.store(kind)) for kind in ("etcd3", "etcd")])
+def test_plain_http_to_an_etcd_with_tls_is_named(kind: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "authority")
+    with _etcd(tmp_path, authority, kind) as options:
+        plain = json.loads(json.dumps(options).replace("https", "http"))
+        refused(Secured(kind, plain, authority).open(), "expects TLS, and was sent plain HTTP")
 
 
 # --- passwords ---

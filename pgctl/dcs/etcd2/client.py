@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 
 import etcd
 
-from pgctl.dcs import client_errors, etcd_options
+from pgctl.dcs import client_errors, etcd_options, etcd_tls
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
@@ -169,7 +169,8 @@ class Etcd2Client:
         def attempt(url: str, timeout: Seconds) -> Any:
             client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
             try:
-                answer = call(client)
+                with etcd_tls.explained("etcd", url, timeout, self._clock, is_known=bool(self.index)):
+                    answer = call(client)
             except etcd.EtcdException as error:
                 _check_comparison(fields(error.payload), client.status)
                 answer = None

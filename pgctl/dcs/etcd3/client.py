@@ -10,7 +10,7 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from pgctl.dcs import etcd_options
+from pgctl.dcs import etcd_options, etcd_tls
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
@@ -78,7 +78,7 @@ class Etcd3Client:
                     raise
                 renewed = True
                 self._token = ""
-                raise NotSent("etcd no longer accepts the token", detail=error.detail) from error
+                raise NotSent("etcd no longer accepts the token", detail=error.detail, hint=error.hint) from error
 
         answer = self._endpoints.until_answered(attempt, end, repeatable=repeatable)
         if self._access.prefer_local and path == "/kv/range":
@@ -136,7 +136,9 @@ class Etcd3Client:
         try:
             prefix, until = self._prefixes.get(url, ("", Instant(0)))
             if self._clock.now() >= until:
-                prefix = self._find_prefix(url, Seconds((deadline - self._clock.now()) / 2))
+                timeout = Seconds((deadline - self._clock.now()) / 2)
+                with etcd_tls.explained("etcd3", url, timeout, self._clock, is_known=bool(self._prefixes)):
+                    prefix = self._find_prefix(url, timeout)
             token = self._token or self._authenticate(url + prefix, Seconds(deadline - self._clock.now()))
         except NoReply as error:
             raise NotSent(error.message, detail=error.detail) from error
