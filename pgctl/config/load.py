@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from pgctl.config import build, dcs_url, privileges, table, text_files, variables, yaml_text
+from pgctl.config import build, dcs_url, file_paths, privileges, table, text_files, variables, yaml_text
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.model.values import merge
@@ -76,7 +76,8 @@ def ctl_document(
 
 def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
     """The command line's configuration file: `path`, else that of a variable, else the first default that exists."""
-    return path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None) or _default_path()
+    named = path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
+    return os.path.expanduser(named) if named else _default_path()
 
 
 def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
@@ -205,7 +206,7 @@ def _from_file(path: str, problems: list[Problem]) -> dict[str, Any]:
                 path, "has passwords, and may be read by every user of this host", f"Run `chmod o-r {path}`.", error=False
             )
         )
-    return document
+    return file_paths.resolve(document, os.path.dirname(path))
 
 
 def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:

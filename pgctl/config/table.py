@@ -145,6 +145,8 @@ _FILES = frozenset({
     "cacert", "cert", "key", "cafile", "certfile", "keyfile", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir",
     "path", "kubeconfig", "dir", "bin_dir", "data_dir", "config_dir", "run_dir",
 })  # fmt: skip
+PATHS = frozenset({"postgresql.pgpass", *(key.place for key in TABLE if key.place.rpartition(".")[2] in _FILES)})
+"""The places whose value is a path."""
 
 
 def named_files(section: object) -> Iterator[str]:
