@@ -28,6 +28,7 @@ from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
 
 if TYPE_CHECKING:
+    from pgctl.cli.relayed_store import RelayedStore
     from pgctl.rest.client import MemberClient
 
 DEFAULT_TIMEOUT = Seconds(10.0)
@@ -75,6 +76,8 @@ class CommandContext:
         """The part of a request for several members that Ctrl-C would leave undone."""
         self.if_interrupted = ""
         """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
+        self.relayed_store: RelayedStore | None = None
+        """With an access file: what the DCS was last read through."""
         self._has_printed = False
         self._progress: dict[str, str] = {}
         self._started = self.clock.now()
@@ -138,26 +141,49 @@ class CommandContext:
     def store(self, scope: str) -> ClusterStore:
         """Returns the DCS of one cluster, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
-            section = self._store_section()
-            self._stores[scope] = ClusterStore(factory.open_store(section._replace(scope=scope), self.clock), scope)
+            self._stores[scope] = ClusterStore(self._open_store(scope), scope)
         return self._stores[scope]
 
+    def _open_store(self, scope: str) -> Store:
+        if not self.configuration().is_relayed:
+            return factory.open_store(self._store_section()._replace(scope=scope), self.clock)
+        from pgctl.cli.relayed_store import RelayedStore  # noqa: PLC0415 - it imports the client
+
+        self.relayed_store = RelayedStore(self.configuration().ctl.agents, scope, self.client, self.clock)
+        return self.relayed_store
+
+    def require_dcs(self) -> None:
+        """Raises RequestRefused if an access file is in use, for commands that need the DCS itself."""
+        if self.configuration().is_relayed:
+            raise RequestRefused(
+                "this command does not work with an access file",
+                detail=f"the configuration is from {self.configuration().source}",
+                hint="Run it on a member.",
+            )
+
     def _check_defaults(self) -> None:
-        """Raises ConfigError if the configuration is missing because this user may not read it."""
-        if self.configuration().source in ("", "environment") and (unreadable := load.unreadable_defaults()):
+        """Raises ConfigError if there is no configuration at all, or none that this user may read."""
+        if self.configuration().source not in ("", "environment"):
+            return
+        if unreadable := load.unreadable_defaults():
             raise ConfigError(
                 f"you may not read {unreadable[0]}",
-                hint="Use `sudo pgctl ...`, or a file of your own: ~/.config/pgctl/pgctl.yaml, with `scope` and the DCS.",
+                hint="Use `sudo pgctl ...`, or your own file: `sudo pgctl access new NAME > ~/.config/pgctl/pgctl.yaml`",
+            )
+        if self.configuration().store is None:
+            raise ConfigError(
+                "there is no configuration on this host",
+                detail=f"no DCS is configured, and there is none of {', '.join(load.CTL_DEFAULTS)}",
+                hint="Name a configuration file with -c, or the DCS with -d. `pgctl access new NAME` on a member writes a "
+                "file for this host, and `pgctl setup` makes a new cluster.",
             )
 
     def _store_section(self) -> StoreSection:
         section = self.configuration().store
         if section is None:
             self._check_defaults()
-            has_file = self.configuration().source not in ("", "environment")
             raise ConfigError(
                 "no DCS is configured",
-                detail="" if has_file else f"there is none of {', '.join(load.CTL_DEFAULTS)}",
                 hint="Name a configuration file with -c, or the DCS with -d.",
             )
         return section
@@ -198,7 +224,7 @@ class CommandContext:
             return tuple(sorted({key.partition("/")[0] for key in store.snapshot(budget=budget).items}))
 
     def _open_namespace(self) -> closing[Store]:
-        return closing(factory.open_store(self._store_section()._replace(scope=""), self.clock))
+        return closing(self._open_store(""))
 
     def _no_such_cluster(self, scope: str) -> NoSuchCluster:
         configured = self.configuration().scope
@@ -303,6 +329,8 @@ class CommandContext:
         for store in self._stores.values():
             store.close()
         self._stores.clear()
+        if "client" in vars(self):
+            self.client.close()
 
 
 def local_user() -> str:

@@ -32,3 +32,11 @@ def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[st
 def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
     """Connects through the proxies as a client would. `name` is this host's member."""
     yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)
+
+
+def read_etcd_members(context: CommandContext) -> tuple[EtcdStatus, ...]:
+    """Returns the members of the cluster's own etcd, if any. With an access file they are as an agent last saw them."""
+    if context.relayed_store is not None:
+        return context.relayed_store.etcd_members
+    etcd = context.own_etcd
+    return votes().read(context, etcd) if etcd else ()

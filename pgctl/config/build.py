@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from pgctl.config import table
+from pgctl.config import access_file, table
 from pgctl.config.reader import Reader
 from pgctl.config.sections import (
     AgentSection,
@@ -95,7 +95,7 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
     return CtlConfiguration(
         reader.text("scope"),
         store(reader) if named else None,
-        ctl(reader),
+        access_file.read(reader, ctl(reader)),
         source,
         _api_url(reader),
         (reader.text(f"{superuser}.username"), reader.text(f"{superuser}.password")),

@@ -108,6 +108,10 @@ class CtlSection(NamedTuple):
     keyfile_password: str = ""
     verify: str = ""
     """`ca` verifies the issuer of members' certificates, `full` also host names. Empty: only commands verify names."""
+    agents: tuple[str, ...] = ()
+    """The URLs through which the DCS is read. This field and the next two come from an access file."""
+    token: str = ""
+    cacert_text: str = ""
 
     @property
     def members_verify(self) -> bool:
@@ -216,6 +220,11 @@ class CtlConfiguration(NamedTuple):
     """The name and password with which that agent logs in to PostgreSQL."""
     superuser_certificate: tuple[str, str] = ("", "")
     """The files of its certificate and key for that."""
+
+    @property
+    def is_relayed(self) -> bool:
+        """Whether the DCS is read through the agents, as with an access file."""
+        return self.store is None and bool(self.ctl.agents)
 
     def __repr__(self) -> str:
         return f"CtlConfiguration({self.source})"

@@ -11,8 +11,9 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import backup, events, join_tokens
+from pgctl.model import access_grants, backup, events, join_tokens
 from pgctl.model import settings as settings_table
+from pgctl.model.access_grants import Grant
 from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import cluster as cluster_documents
@@ -64,6 +65,10 @@ class ClusterStore:
         self.revision = snapshot.revision
         cluster = cluster._replace(pod_namespace=self._store.pod_namespace)
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+
+    def snapshot(self, *, budget: Seconds) -> Snapshot:
+        """See `Store.snapshot`. Unlike `read`, any thread may call it."""
+        return self._store.snapshot(budget=budget)
 
     def _parse(self, snapshot: Snapshot, *, journal: bool) -> Cluster:
         """Returns the cluster in a snapshot, and notes its settings and errors."""
@@ -185,6 +190,15 @@ class ClusterStore:
         """Writes the join tokens. They are compared, so that each is used only once."""
         return self._store.put(keys.JOIN_TOKENS, join_tokens.write_tokens(tokens), expect=expect, budget=budget)
 
+    def read_grants(self, *, budget: Seconds) -> tuple[tuple[Grant, ...], Revision]:
+        """Returns the access files, and the revision to compare when writing them. Raises StoreUnreachable."""
+        item = self._store.snapshot(budget=budget).items.get(keys.ACCESS)
+        return ((), ABSENT) if item is None else (access_grants.read(item.value), item.revision)
+
+    def write_grants(self, grants: Iterable[Grant], *, expect: Revision, budget: Seconds) -> WriteResult:
+        """Writes the access files. They are compared, so that no revoked one comes back."""
+        return self._store.put(keys.ACCESS, access_grants.write(grants), expect=expect, budget=budget)
+
     def read_backup(self, *, budget: Seconds) -> tuple[BackupState, Revision]:
         """Returns the state of the backups, and the revision to compare when writing it. Raises StoreUnreachable."""
         item = self._store.snapshot(budget=budget).items.get(keys.BACKUP)
@@ -289,6 +303,7 @@ def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
         keys.FAILSAFE: cluster_documents.is_object,
         keys.UPGRADE: cluster_documents.is_object,
         keys.BACKUP: cluster_documents.is_object,
+        keys.ACCESS: cluster_documents.is_object,
         keys.JOIN_TOKENS: cluster_documents.is_object,
         keys.FAILOVER: cluster_documents.is_failover_request,
         keys.INITIALIZE: cluster_documents.is_identifier,

@@ -19,7 +19,7 @@ from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
-from pgctl.primitives.errors import CertificateRefused, NoReply, NotSent, OutcomeUnknown, PeerError
+from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent, OutcomeUnknown, PeerError
 from pgctl.primitives.net import Http, Response, Tls, basic, json_body
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
@@ -103,16 +103,17 @@ class MemberClient:
             section.keyfile_password,
             verify=not section.insecure,
             check_host=section.verify != "ca",
+            cacert_text=section.cacert_text,
         )
+        if section.cacert_text:
+            _check_ca_of_access_file(section.cacert_text)
         self._http = Http(tls)
         self._http_for_polls = self._http.with_own_connections()
         self._headers = {
             "content-type": "application/json",
             **({"from": requester} if requester else {}),
         }
-        self._logins = [
-            basic(section.username, password) for password in (section.password, section.previous_password) if password
-        ] or [{}]
+        self._logins = _logins(section)
 
     @classmethod
     def of_member(cls, section: CtlSection, clock: Clock | None = None) -> "MemberClient":
@@ -233,6 +234,22 @@ class MemberClient:
             if expired or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
                 kind = AccessProblem.EXPIRED_CERTIFICATE
         return CallResult(call, problem=problem, refused=True, access_problem=kind)
+
+
+def _check_ca_of_access_file(text: str) -> None:
+    """Raises ConfigError now, because a connection that fails for it would look like an unreachable agent."""
+    try:
+        Tls(cacert_text=text).context()
+    except (ConfigError, TypeError) as error:  # the latter if it is not ASCII
+        raise ConfigError("access.ca is not a certificate in PEM", hint="Copy the whole access file again.") from error
+
+
+def _logins(section: CtlSection) -> list[Mapping[str, str]]:
+    """Returns the headers to log in with, in the order in which they are tried."""
+    if section.token:
+        return [{"authorization": f"Bearer {section.token}"}]
+    passwords = filter(None, (section.password, section.previous_password))
+    return [basic(section.username, password) for password in passwords] or [{}]
 
 
 def _not_verified(error: NotSent) -> AccessProblem | None:

@@ -35,6 +35,8 @@ EXPLAIN: Final = "/explain"
 OVERVIEW: Final = "/overview"
 PAGE: Final = "/ui"
 LOGIN: Final = "/login"
+DCS: Final = "/dcs"
+PERMISSION: Final = "/permission"
 RESTART: Final = "/restart"
 STOP: Final = "/stop"
 RELOAD: Final = "/reload"
@@ -64,6 +66,11 @@ CITUS: Final = "/citus"
 MPP: Final = "/mpp"
 SIGTERM: Final = "/sigterm"
 
+FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, REINITIALIZE, REINITIALIZE_CHECK})
+"""The requests of an access file that may operate. None names a program, a file or a host. Some others of the account
+`operator` do: `/failsafe` names a primary, to which standbys would send the replication password.
+"""
+
 ACCEPTED: Final = "Accepted"
 """The only answer to `POST /failsafe` that means consent."""
 POSITION: Final = "lsn"
@@ -78,6 +85,11 @@ BODY_LIMIT: Final = 1024 * 1024
 def with_trials(wait: float) -> str:
     """Returns the path of a detailed status for which the member first repeats its trials, and waits so long for them."""
     return f"{DETAILED}&trials={wait:g}"
+
+
+def permission(path: str) -> str:
+    """Returns the path that says whether the client may POST to `path`."""
+    return PERMISSION + path
 
 
 def endpoint(api_url: str, path: str) -> str:

@@ -143,6 +143,9 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
         leader = reading.by_name.get(reading.last_leader)
         if leader is not None and leader.refused:
             return f"The agent of {leader.name} refuses this command: {leader.problem}."
+        unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
+        if unverified is not None and not any_agent_answers:
+            return f"This host cannot verify the certificate of {unverified.name} (see ctl.cacert): {unverified.problem}."
         return None if any_agent_answers else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
     if not reading.answers:
         return "The DCS does not answer. To see whether writes work, run this on a host with a running agent."

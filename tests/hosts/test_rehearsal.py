@@ -6,13 +6,16 @@ RECORD=1             the commands' output is written into the pages
 MANUAL=DIRECTORY     the pages of another checkout, such as that of the package
 """
 
+import configparser
 import os
+import shlex
 import shutil
 import sys
 
 import pytest
 
 from tests.hosts.machines import script
+from tests.rehearsal.pages import ROOT
 
 _S3 = "192.0.2.200"
 _WEBHOOK = "192.0.2.201"
@@ -44,6 +47,7 @@ def boot_with_services(hosts, outside):
     rclone = script('need_s3 >&2; echo "$(cache_directory)/rclone"')
     hosts.boot_bare(NET="192.0.2", IN_MEMORY="1")
     script(f'archive=$(tests/rehearsal/archive.sh); cp -a "$archive" {hosts.shared}')
+    share_checkout(hosts)
     (hosts.shared / "names").write_text(_NAMES)
     (outside / "objects/bucket").mkdir(parents=True)
     certificate = hosts.shared / "example.crt"
@@ -57,3 +61,14 @@ def boot_with_services(hosts, outside):
     s3_options = ("--config=", "--addr", f"{_S3}:443", "--cert", certificate, "--key", key, "--auth-key", "KEY,SECRET")
     hosts.control("serve", rclone, "serve", "s3", *s3_options, outside / "objects")
     hosts.control("serve", "python3", "tests/rehearsal/webhook.py", _WEBHOOK, certificate, key, outside / "alerts")
+
+
+def share_checkout(hosts):
+    """Gives the laptop this checkout, and the wheels that pipx would fetch from PyPI."""
+    script(f"git ls-files -z | tar --null -T - -cf {hosts.shared}/checkout.tar")
+    project = configparser.ConfigParser()
+    project.read(ROOT / "setup.cfg")
+    wanted = shlex.join(["pip", "setuptools", "wheel", *project["options"]["install_requires"].split()])
+    version = hosts[1].run("python3 --version").split()[1]
+    options = f"--only-binary :all: --python-version {version} --dest {hosts.shared}/wheels"
+    script(f"{sys.executable} -m pip -qq --disable-pip-version-check download {options} {wanted}")

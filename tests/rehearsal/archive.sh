@@ -2,6 +2,7 @@
 # archive.sh: makes what apt finds on the hosts of the rehearsal, which reach no real archive. Once; prints the directory.
 #
 #   production   what a host of their Debian (SUITE) installs for production
+#   laptop       pipx
 #   minor        the latest minor version of its PostgreSQL; if they have that, a rebuild of it
 #   major        stand-ins for apt.postgresql.org: PostgreSQL of conda-forge, and a later Debian's pgBackRest, which knows it
 set -eu
@@ -13,11 +14,10 @@ suite=${SUITE:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
 base=${STATE:-$(cache_directory)}/hosts-$suite
 archive=$base/archive
 exec 9>"$archive.lock" && flock 9
-[ ! -e "$archive/complete" ] || exec echo "$archive"
+[ ! -e "$archive/laptop/Packages" ] || exec echo "$archive"
 command -v dpkg-scanpackages >/dev/null || install_packages dpkg-dev
 say "fetching packages into $archive"
 root=$archive/root apt=$archive/apt major=$(ls "$base/root/usr/lib/postgresql") uri=$(debian_archive)
-rm -rf "$archive" && mkdir -p "$archive/major" "$apt/lists/partial"
 
 download() { # DIRECTORY WORD...: all that apt would install
     into=$1 && shift
@@ -73,18 +73,32 @@ later_pgbackrest() { # SUITE. With the libraries of that release.
     stand_in pgbackrest "$(dpkg-deb -f "$other"/pgbackrest_*.deb Version)"
 }
 
-sources "$base/root/var/lib/dpkg/status" "$uri $suite" "${uri%/}-security $suite-security"
-download "$archive/production" install pgbackrest haproxy pgbouncer keepalived sudo
-download "$archive/minor" install "postgresql-$major" "postgresql-client-$major" libpq5
-ls "$archive/minor/postgresql-$major"_* >/dev/null 2>&1 || rebuilt_postgresql
-if [ "$major" -lt 17 ]; then
-    later_postgresql 17
-    later_pgbackrest trixie
-else
-    later_postgresql 18
-    later_pgbackrest sid
-fi
+sources_of_hosts() {
+    mkdir -p "$apt/lists/partial"
+    sources "$base/root/var/lib/dpkg/status" "$uri $suite" "${uri%/}-security $suite-security"
+}
+
+for_members() {
+    rm -rf "$archive" && mkdir -p "$archive/major"
+    sources_of_hosts
+    download "$archive/production" install pgbackrest haproxy pgbouncer keepalived sudo
+    download "$archive/minor" install "postgresql-$major" "postgresql-client-$major" libpq5
+    ls "$archive/minor/postgresql-$major"_* >/dev/null 2>&1 || rebuilt_postgresql
+    if [ "$major" -lt 17 ]; then
+        later_postgresql 17
+        later_pgbackrest trixie
+    else
+        later_postgresql 18
+        later_pgbackrest sid
+    fi
+    rm -r "$apt"
+    for each in production minor major; do (cd "$archive/$each" && dpkg-scanpackages . >Packages 2>/dev/null); done
+    touch "$archive/complete"
+}
+
+[ -e "$archive/complete" ] || for_members
+sources_of_hosts
+download "$archive/laptop" install pipx
 rm -r "$apt"
-for each in production minor major; do (cd "$archive/$each" && dpkg-scanpackages . >Packages 2>/dev/null); done
-touch "$archive/complete"
+(cd "$archive/laptop" && dpkg-scanpackages . >Packages.new 2>/dev/null && mv Packages.new Packages)
 echo "$archive"

@@ -12,7 +12,7 @@ import termios
 import time
 
 from tests.hosts.shell import PATIENCE, Failed
-from tests.rehearsal.pages import ROOT
+from tests.rehearsal.pages import LAPTOP, ROOT
 
 _SCRIPT = str(ROOT / "scripts/hosts.sh")
 _COLUMNS = 100
@@ -28,15 +28,19 @@ apt-get -qq update && apt-get -qq install sudo && cp /srv/pgctl_*.deb .
 """
 
 
+def _number(host):
+    return "4" if host == LAPTOP else host[-1]
+
+
 def control(verb, host):
     """`crash`, `power` or `wipe`."""
-    subprocess.run([_SCRIPT, verb, host[-1]], check=True)
+    subprocess.run([_SCRIPT, verb, _number(host)], check=True)
 
 
 def attempt(host, command):
     """Without a terminal, as from cron. Returns the status and all output."""
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run([_SCRIPT, "on", host[-1], command], **pipes, text=True, timeout=PATIENCE, check=False)
+    done = subprocess.run([_SCRIPT, "on", _number(host), command], **pipes, text=True, timeout=PATIENCE, check=False)
     return done.returncode, done.stdout
 
 
@@ -66,7 +70,7 @@ def type_in(host, command, answers):
     outer, inner = pty.openpty()
     fcntl.ioctl(inner, termios.TIOCSWINSZ, struct.pack("HHHH", 500, _COLUMNS, 0, 0))
     line = f"DEBIAN_FRONTEND=noninteractive NO_COLOR=1 PAGER=cat exec bash -o pipefail -c {shlex.quote(command)}"
-    words = ["setsid", "--ctty", "--wait", _SCRIPT, "on", host[-1], line]
+    words = ["setsid", "--ctty", "--wait", _SCRIPT, "on", _number(host), line]
     process = subprocess.Popen(words, stdin=inner, stdout=inner, stderr=inner, env=os.environ | {"TERM": "dumb"})
     os.close(inner)
     screen, answered, deadline = b"", 0, time.monotonic() + PATIENCE

@@ -18,6 +18,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 HOSTS = ("db1", "db2", "db3")
+LAPTOP = "laptop"
+"""A fourth host, which is no member."""
 EVENTS = ("failover", "degraded", "down", "test")
 TARGET = r"--to (\"[^\"]*\"|'[^']*'|\S+)"
 
@@ -74,7 +76,7 @@ def read(page):
     sections, section, marked, in_block, command = {}, None, False, False, None
     for index, line in enumerate(page.read_text().splitlines()):
         words, where = line.strip(), f"{page.name}:{index + 1}"
-        prompt = re.fullmatch(r"(\s*)(db\d)# (.*?)(?:\s+# (.*))?", line)
+        prompt = re.fullmatch(rf"(\s*)(db\d|{LAPTOP})# (.*?)(?:\s+# (.*))?", line)
         if words.startswith("```"):
             in_block, command = words == "```console", None
         elif words.startswith("<!--") and "rehears" in words:
@@ -84,7 +86,7 @@ def read(page):
                 f"{where}: this command needs a `console` block, and a mark before it: see {Path(__file__).name}"
             )
         elif prompt and section:
-            if prompt[2] not in HOSTS:
+            if prompt[2] not in (*HOSTS, LAPTOP):
                 raise ValueError(f"{where}: the rehearsal has no host {prompt[2]}")
             command = Command(prompt[2], prompt[3], prompt[4] or "", index + 1, prompt[1])
             section.commands.append(command)

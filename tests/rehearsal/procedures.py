@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts, pages
-from tests.rehearsal.pages import HOSTS, Section
+from tests.rehearsal.pages import HOSTS, LAPTOP, Section
 
 MAKING = ("install", "applications", "production", "backups", "address", "alerts")
 """These sections make the cluster. A command that several pages show is typed once."""
@@ -29,6 +29,13 @@ own=$(pgctl --version | grep -o '[0-9]*\.[0-9]*\.[0-9]*' | head -n 1) && next=${
 sed -i "s/^Version: .*/Version: $next/" DEBIAN/control
 sed -i "s/^__version__ = .*/__version__ = \"$next\"/" opt/pgctl/lib/*/site-packages/pgctl/__init__.py
 dpkg-deb -Znone --build . /srv/next.deb
+"""
+# The link stands for `pipx ensurepath` and a new login.
+_LAPTOP = r"""
+hostname laptop
+mkdir pgctl && tar -C pgctl -xf /srv/checkout.tar
+printf '[global]\nno-index = true\nfind-links = /srv/wheels\n' >/etc/pip.conf
+ln -s /root/.local/bin/pgctl /usr/local/bin
 """
 
 
@@ -79,11 +86,16 @@ def _await_pending_restarts():
         wait_for("a pending restart", lambda host=host: hosts.sql(host, "SELECT 1 FROM pg_settings WHERE pending_restart"))
 
 
-def _cron_restarts():
-    """A parameter needs a restart, and the line of the page's crontab runs on all hosts at once."""
+def _raise_max_connections():
     limit = int(hosts.sql("db1", "SHOW max_connections")) + 10
     hosts.run("db1", f"pgctl edit-config --force -q -p max_connections={limit}")
     _await_pending_restarts()
+    return limit
+
+
+def _cron_restarts():
+    """A parameter needs a restart, and the line of the page's crontab runs on all hosts at once."""
+    limit = _raise_max_connections()
 
     def cron(host):
         lines = hosts.run(host, "cat /etc/cron.d/pgctl* 2>/dev/null || true")
@@ -109,6 +121,53 @@ def lose_host(stage, section):
             hosts.control("power", "db1")
         stage.play([command])
     hosts.control("power", "db1")
+
+
+def from_laptop(stage, section):
+    """Before the page revokes the file, it is also used after both rotations, and while a host is down."""
+    hosts.control("wipe", LAPTOP)
+    hosts.prepare(LAPTOP)
+    hosts.publish(LAPTOP, "laptop")
+    hosts.run(LAPTOP, f"set -e{_LAPTOP}")
+    _raise_max_connections()
+    for command in section.commands:
+        if "access revoke" in command.text:
+            _rotate_with_access_files(stage)
+            _operate_without_db1(stage)
+        stage.play([command])
+        if made := re.search(r"access new .*> (\S+)", command.text):
+            hosts.run(command.host, f"mv {made[1]} /srv")
+            hosts.run(LAPTOP, f"mv /srv/{made[1]} .")
+        if "--events" in command.text and "alice" not in command.printed:
+            raise Failed("the event history does not name alice")
+        if "restart" in command.text:
+            stage.await_healthy()
+    hosts.run(LAPTOP, 'rm -r .config/pgctl && PGCTL_CONFIGURATION="$(cat dashboard.yaml)" pgctl list')
+    hosts.run("db1", "pgctl access revoke dashboard")
+    hosts.control("crash", LAPTOP)
+
+
+def _rotate_with_access_files(stage):
+    for secret in "passwords", "ca":
+        if "alice, dashboard" not in (output := hosts.run("db1", f"pgctl rotate {secret} --yes")):
+            raise Failed(f"the rotation does not name the access files:\n{output}")
+    stage.give_clients_the_ca()
+    stage.await_healthy()
+
+
+def _operate_without_db1(stage):
+    """db1 is the first agent that the file names."""
+    limit = _raise_max_connections()
+    hosts.control("crash", "db1")
+    wait_for("db1's key to expire", lambda: not re.search("db1.*streaming", hosts.run(LAPTOP, "pgctl list")))
+    print(hosts.run(LAPTOP, "pgctl restart --pending --force -v"))
+    if [int(hosts.sql(host, "SHOW max_connections")) for host in ("db2", "db3")] != [limit] * 2:
+        raise Failed("a server was not restarted")
+    wait_for("db3 to be ready", lambda: hosts.run(LAPTOP, "pgctl switchover --candidate db3 --dry-run"))
+    print(hosts.run(LAPTOP, "pgctl switchover --candidate db3 --force && pgctl history && pgctl list"))
+    hosts.control("power", "db1")
+    stage.await_healthy()
+    hosts.run(LAPTOP, "pgctl restart --pending --force")
 
 
 def _new_host(host):
@@ -242,6 +301,7 @@ ORDER = {
     "restore-table": restore_table,
     "pitr": recover_cluster,
     None: as_printed,  # those with any other name
+    "laptop": from_laptop,
     "passwords": as_printed,
     "new-ca": change_ca,
     "own-ca": own_ca,

@@ -2,7 +2,8 @@
 reply.
 
 Each account has a level, which includes the lower ones. Reading needs a login only if a reader is configured. A health check
-never needs one, because load balancers send no password.
+never needs one, because load balancers send no password. An access file takes the place of an account, and its
+limits hold even where no account is configured.
 
 Host names of the allowlist are resolved when the settings are loaded, those of members when a request needs them. A check
 that cannot be carried out refuses the request.
@@ -21,10 +22,13 @@ from urllib.parse import urlsplit
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.config.sections import RestSection
-from pgctl.model import addresses
+from pgctl.dcs.store import Snapshot
+from pgctl.model import access_grants, addresses
+from pgctl.model.access_grants import Grant
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.primitives import resolver
+from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
@@ -64,6 +68,7 @@ class Requester:
     `claimed_name`: the header `From` (RFC 9110, 10.1.2), in which `pgctl` names the user who runs it. It is not checked.
     `foreign_page`: see the function of that name. `browser_asks`: the header Host if a web page sent the request,
     else empty. `browser_reads`: the header Host if the client seems to be a browser (`is_browser`), else empty.
+    `grant` is the client's access file, once its token is verified, and `dcs_snapshot` the reading that has verified it.
     """
 
     address: str
@@ -74,12 +79,22 @@ class Requester:
     foreign_page: str = ""
     browser_asks: str = ""
     browser_reads: str = ""
+    grant: Grant | None = None
+    dcs_snapshot: Snapshot | None = None
+
+    @property
+    def token(self) -> str | None:
+        """The token of an access file, if the client has sent one."""
+        scheme, _, token = self.authorization.partition(" ")
+        return token if scheme.lower() == "bearer" and token.startswith(access_grants.TOKEN_PREFIX) else None
 
     @property
     def description(self) -> str:
-        """The client for the event history: the name that it gives, and its address."""
+        """The client for the event history: the name in its access file or else the one that it gives, and its address."""
         name = "".join(char for char in self.claimed_name if char.isascii() and char.isprintable()).strip()[:64]
         address = parse(self.address) or self.address
+        if self.grant is not None:
+            return f"{self.grant.name} (access file, from {address})"
         return f"{name} (from {address})" if name else str(address)
 
 
@@ -123,6 +138,7 @@ class Access:
         *,
         failsafe: bool = False,
         level: Level = Level.ADMINISTER,
+        endpoint: str = "",
     ) -> Reply | None:
         """Why `requester` may not do this; None if it may. `members` returns the members' addresses."""
         if requester.foreign_page and not self._pages & {"*", requester.foreign_page}:
@@ -136,6 +152,8 @@ class Access:
             return None
         if self._certificate and not requester.has_certificate:
             return NO_CERTIFICATE
+        if requester.grant is not None:
+            return _refusal_by_grant(requester.grant, level, endpoint)
         return self._refusal_by_account(requester, level) if self._accounts else None
 
     def refusal_of_all(self, requester: Requester) -> Reply | None:
@@ -147,6 +165,8 @@ class Access:
 
         A page gains nothing by DNS rebinding where reading needs a login, or where its name must be in our certificate.
         """
+        if requester.grant is not None:
+            return None
         if Level.READ in self._accounts:
             return self._refusal_by_account(requester, Level.READ)
         if requester.browser_reads and not self._tls and not self._is_ours(requester.browser_reads, resolve=resolve):
@@ -189,6 +209,14 @@ class Access:
         given = token.strip().encode(errors="replace")
         matching = [level for level, known in self._accounts.items() for each in known if hmac.compare_digest(given, each)]
         return max(matching, default=Level.NOTHING) if scheme == "Basic" else Level.NOTHING
+
+
+def _refusal_by_grant(grant: Grant, needed: Level, endpoint: str) -> Reply | None:
+    if needed > Level.OPERATE or endpoint not in schema.FOR_ACCESS_FILES:
+        return Reply(403, "no access file may request this: run the command on a member")
+    if not grant.may_operate:
+        return Reply(403, f"the access file of {grant.name} may only read: this takes one that was made with --operate")
+    return None
 
 
 def foreign_page(origin: str, host: str, site: str) -> str:

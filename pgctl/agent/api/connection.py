@@ -157,6 +157,7 @@ class Connection(BaseHTTPRequestHandler):
 
     def _answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
         self._unread = self._headers.get("content-length", "0") != "0" or "transfer-encoding" in self._headers
+        requester = yield from self._handler.identify(requester)
         refusal = yield from self._handler.refusal(request, requester)
         if refusal is None and request.changes:
             request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))

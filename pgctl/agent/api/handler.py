@@ -19,6 +19,7 @@ import pgctl
 from pgctl.agent.api import metrics, routes, waits
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Level, Requester, member_addresses
+from pgctl.agent.api.dcs_reader import DcsReader
 from pgctl.agent.api.held_checks import HeldChecks
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.api.routes import HttpRequest
@@ -26,14 +27,19 @@ from pgctl.agent.api.validation.request import AcceptedCommand, Refused, Routes
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Lane, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
-from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import RestSection
+from pgctl.dcs import relay
+from pgctl.dcs.relay import RelayedReading
+from pgctl.dcs.store import Snapshot
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.view import View
+from pgctl.model import access_grants
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
@@ -97,7 +103,8 @@ def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
     """Whether the access check may ask a name server, for members' addresses or for the full name of this host."""
     if request.is_health_check:
         return False
-    return bool(requester.browser_reads) or request.endpoint == schema.LOGIN or (request.changes and not request.is_ping)
+    asks_for_rights = request.endpoint in (schema.LOGIN, schema.PERMISSION)
+    return bool(requester.browser_reads) or asks_for_rights or (request.changes and not request.is_ping)
 
 
 class RequestHandler:
@@ -113,11 +120,12 @@ class RequestHandler:
         self._published_state = services.published_state
         self._members = Members(services.client, services.clock)
         self._held_checks = HeldChecks(services.published_state, services.clock)
+        self._dcs = DcsReader(services)
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
         self._scraped: _Scrape | None = None
         self._handing_on = Turns(_HANDED_ON_AT_ONCE)
-        lanes = ("checks", "promises", "documents", "positions", "members", "catalogs", "trials")
+        lanes = ("checks", "promises", "documents", "positions", "members", "catalogs", "trials", "dcs")
         self._lanes = {name: Lane(name) for name in lanes}
         self._lanes["handed on"] = Lane("handed on", _HANDED_ON_AT_ONCE)
 
@@ -133,6 +141,16 @@ class RequestHandler:
         """Raises Refused if the work is not done in time."""
         return self._lanes[lane].run(work, Instant(self.clock.now() + within))
 
+    def identify(self, requester: Requester) -> Steps[Requester]:
+        """Returns the requester with the grant of its access file, if it has one. Raises Refused unless that is valid."""
+        if requester.token is None or self.options.access.refusal_of_all(requester):
+            return requester
+        reading = yield from self._in("dcs", partial(self._dcs.read_after, self.clock.now()))
+        grant = access_grants.find(reading.grants, requester.token)
+        if (why := access_grants.refusal(grant, self.clock.wall())) is not None:
+            raise Refused(401, f"{ApiAnswer.FILE_REFUSED}: {why}")
+        return replace(requester, grant=grant, dcs_snapshot=reading.snapshot)
+
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[Reply | None]:
         """Why `requester` may not make this request; None if it may. A health check needs no account."""
         if _may_resolve_names(request, requester):
@@ -145,13 +163,21 @@ class RequestHandler:
             return refusal
         if request.endpoint == schema.LOGIN:
             return self._refusal_to_operate(requester)
+        if request.endpoint == schema.PERMISSION:
+            return self._refusal_of_command(request.asked_about, requester)
         if request.route is None:
             return None if request.is_health_check else access.refusal_to_read(requester)
-        level = request.route.right
-        refusal = access.refusal(requester, self._member_addresses, failsafe=request.is_ping, level=level)
+        refusal = self._refusal_of_command(request, requester)
         if refusal is not None:
             log.warning("refused %s %s to %s: %s", request.method, request.endpoint, requester.address, refusal.body)
         return refusal
+
+    def _refusal_of_command(self, request: HttpRequest, requester: Requester) -> Reply | None:
+        if request.route is None:
+            return Reply(404, "there is no such request")
+        return self.options.access.refusal(
+            requester, self._member_addresses, failsafe=request.is_ping, level=request.route.right, endpoint=request.endpoint
+        )
 
     def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
         """The reply to a request that was not refused. For a command it waits until the loop replies or time is up.
@@ -172,6 +198,8 @@ class RequestHandler:
                 yield from self._in("trials", self._published_state.repeat_trials, request.trials_within)
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
+        if request.endpoint == schema.DCS and request.method in schema.READS:
+            return (yield from self._in("documents", partial(self._relay, requester.dcs_snapshot)))
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
         if request.wants_catalogs:
@@ -195,6 +223,14 @@ class RequestHandler:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(found.status) if hidden else found
+
+    def _relay(self, snapshot: Snapshot | None) -> Reply:
+        """Answers `/dcs` with the reading against which the client's access file was checked."""
+        if snapshot is None:
+            return Reply(403, "only an access file may read the DCS through an agent")
+        state = self._published_state.read()
+        alarms = state.cluster.alarms if state.cluster else ()
+        return Reply(200, relay.write(RelayedReading(state.scope, snapshot, alarms, state.votes)), JSON)
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
@@ -253,7 +289,9 @@ class RequestHandler:
 
     def _refusal_to_operate(self, requester: Requester) -> Reply | None:
         """Asks a client whose account may not operate for another account."""
-        refusal = partial(self.options.access.refusal, members=self._member_addresses, level=Level.OPERATE)
+        refusal = partial(
+            self.options.access.refusal, members=self._member_addresses, level=Level.OPERATE, endpoint=schema.SWITCHOVER
+        )
         return refusal(requester) and refusal(replace(requester, authorization=""))
 
     def _hand_on(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
@@ -322,7 +360,7 @@ class RequestHandler:
                 reply,
                 deadline,
                 requester.description,
-                self.options.access.knows_requesters or requester.is_local,
+                requester.grant is None and (self.options.access.knows_requesters or requester.is_local),
             )
             if not self._services.command_queue.put(command):
                 reply(Reply(503, "too many requests wait: the member is busy or stuck"))

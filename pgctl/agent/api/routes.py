@@ -74,6 +74,11 @@ class HttpRequest:
         return self.route is not None and self.route.right is Level.NOTHING
 
     @cached_property
+    def asked_about(self) -> "HttpRequest":
+        """The request about which `/permission/PATH` asks."""
+        return HttpRequest("POST", self.path.removeprefix(schema.PERMISSION), {}, known=self.known)
+
+    @cached_property
     def is_ping(self) -> bool:
         """Whether a leader in failsafe mode asks for a promise."""
         return self.changes and self.endpoint == schema.FAILSAFE
@@ -81,7 +86,7 @@ class HttpRequest:
     @cached_property
     def is_health_check(self) -> bool:
         """Whether only the status code of the answer matters."""
-        probes = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _READERS
+        probes = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
         return probes and not (self.changes or self.asks_members)
 
     @cached_property
@@ -241,9 +246,12 @@ _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] =
     schema.FAILSAFE: _failsafe,
     schema.METRICS: lambda _, found, now: Reply(200, metrics.render(found, now), metrics.TYPE),
     schema.EXPLAIN: lambda _, found, now: _json(200, api_status.explain(found, now)),
+    schema.PERMISSION: lambda *_: _json(200, {"permitted": True}),  # else it was refused
     schema.PAGE: lambda *_: page.reply(),
     schema.LOGIN: lambda *_: Reply(303, "", headers={"Location": schema.PAGE[1:]}),  # the sender has logged in
 }
+_KNOWN_READS = frozenset({*_READERS, schema.DCS})
+"""`handler` answers `/dcs` itself."""
 _HANDED_ON = (schema.RESTART, schema.RELOAD)
 _FOR_PEOPLE: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
     schema.OVERVIEW: _overview,

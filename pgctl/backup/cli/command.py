@@ -7,7 +7,7 @@ import click
 from pgctl.backup.cli import follow, plan
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
+from pgctl.cli.operations import forecast, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats, prompt, times
 from pgctl.model import addresses, outside_links
@@ -50,6 +50,8 @@ def recover(
     to, found = plan.parse_target(context, target), context.read_cluster(cluster)
     statuses = member_operations.ask_status(context, found.members)
     member = plan.select_member(found, statuses, name, to, only=only)
+    if dry_run:
+        permission.check(context, (member,), schema.RECOVER)
     there = any(follow.holds(status, to) for status in statuses if status.name == member.name)
     wanted = None if there else plan.make(context, found, member, to)
     if not only:

@@ -44,8 +44,7 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
     hidden = leader is not None and bool(answered) and leader.name not in answered
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
-    etcd = context.own_etcd
-    votes = own_hosts.votes().read(context, etcd) if etcd else ()
+    votes = own_hosts.read_etcd_members(context)
     return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)
 
 

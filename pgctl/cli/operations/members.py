@@ -10,7 +10,7 @@ from pgctl.model import api_answers, holdups, quotes
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
@@ -200,7 +200,10 @@ def send_to_any(
 ) -> MemberResult | None:
     """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
-        result = call(context, member, method, path, body, 5.0)
+        (answer,) = context.client.call_all((request(member, method, path, body),), budget=context.budget(5.0))
+        if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
+            context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")
+        result = read_answer(answer)
         if result.outcome not in _NO_ANSWER:
             return result
     return None
@@ -208,6 +211,7 @@ def send_to_any(
 
 _TO_CHECK: Mapping[ApiAnswer | None, str] = {
     ApiAnswer.CERTIFICATE_REQUIRED: "ctl.certfile",
+    ApiAnswer.FILE_REFUSED: "",
     ApiAnswer.ACCESS_DENIED: "the member's restapi.allowlist",
 }
 """A refusal by pgctl or Patroni → the setting that causes it."""

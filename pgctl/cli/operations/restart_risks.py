@@ -46,8 +46,7 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
 
     The DCS forgets a lost member after `member_slots_ttl`, long before a weekly cron job runs, but etcd still lists it.
     """
-    etcd = context.own_etcd
-    hosts = own_hosts.votes().read(context, etcd) if etcd else ()
+    hosts = own_hosts.read_etcd_members(context)
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 

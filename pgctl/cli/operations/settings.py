@@ -33,6 +33,9 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     """
     context.sent_requests.append(action)
     result = member_operations.send_to_any(context, cluster, "PATCH", schema.CONFIG, patch)
+    if result is not None and result.status == 403 and patch.keys() == {"pause"}:  # the one setting for operators
+        as_operator = member_operations.send_to_any(context, cluster, "POST" if patch["pause"] else "DELETE", schema.PAUSE)
+        result = as_operator if as_operator is not None and as_operator.status in (200, 403, 503) else result
     if result is None:
         return write(context, cluster, patch, "no agent answered")
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:

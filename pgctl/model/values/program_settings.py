@@ -37,10 +37,10 @@ def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[st
     )
 
 
-def without_secrets(document: Mapping[str, object]) -> dict[str, object]:
+def without_secrets(document: Mapping[str, object], placeholder: str = HIDDEN) -> dict[str, object]:
     """The document as the REST API shows it, which anybody may be able to read: without the URLs of `notify`."""
     notify = json_values.fields(document.get("notify"))
-    hidden = {key: HIDDEN for key in _SECRET_URLS if notify.get(key)}
+    hidden = {key: placeholder for key in _SECRET_URLS if notify.get(key)}
     return dict(document) | ({"notify": {**notify, **hidden}} if hidden else {})
 
 

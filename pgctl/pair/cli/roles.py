@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import permission
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
 from pgctl.model import health
@@ -28,6 +29,8 @@ def switch(context: CommandContext, cluster: Cluster, target: str, *, dry_run: b
     """Makes `target`, which is this cluster or its partner, the primary cluster. Raises PgctlError."""
     pair = _pair_with(cluster, target)
     source = pair.partner if target == cluster.scope else cluster.scope
+    if dry_run:
+        permission.check_leader(context, cluster, schema.PAIR_REQUEST)
     link = read_link(context, cluster, pair)
     if pair.is_primary == (target == cluster.scope) and link is not None and _report_of(link, target).accepts_writes:
         return _result(context, "switchover", target, "already so", f"{_report_of(link, target).member} is the primary")

@@ -7,6 +7,7 @@ SET_UP = {
     "join": (f"{_IN}.join:join", "Make this host a member of a cluster that `setup` has made."),
     "leave": (f"{_IN}.leave:leave", "Take this host out of its cluster."),
     "token": (f"{_IN}.token:token", "Create, list and revoke the tokens by which hosts join."),
+    "access": (f"{_IN}.access:access", "Create, list and revoke access files for laptops and CI jobs."),
     "proxy": (f"{_IN}.proxy:proxy", "Remove this host's proxies, or keep them configured."),
 }
 """The section "Set up" of --help. The other commands are listed under "Control"."""

@@ -7,7 +7,7 @@ import click
 from pgctl.cli import options, session
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
+from pgctl.cli.operations import forecast, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -17,6 +17,7 @@ from pgctl.model.forecast import Forecast
 from pgctl.model.upgrade import BACK
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
+from pgctl.rest import schema
 from pgctl.setup.proxy import behaviours
 from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, proxies, read, rollback
 from pgctl.upgrade.cli import hosts as host_checks
@@ -93,6 +94,10 @@ def upgrade(
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
     login = session.login(context, username, prompt.ask_password() if ask_password else None, None)
     found, read_only = context.read_cluster(cluster), check or dry_run
+    context.require_dcs()
+    if dry_run:
+        is_minor = to is None and not (cancel or back or finish)
+        permission.check_leader(context, found, schema.RESTART if is_minor else schema.UPGRADE)
     if cancel:
         return _cancel(context, found, read_only, force)
     if back:

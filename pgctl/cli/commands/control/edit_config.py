@@ -124,6 +124,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     --set loop_wait=5 --pg work_mem=8MB`.
     """
     edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
+    context.require_dcs()
     found = context.read_cluster(cluster)
     if found.config is None and edits["replace"] is None:
         raise PgctlError(f"{found.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")

@@ -7,7 +7,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
+from pgctl.cli.operations import forecast, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
 from pgctl.model import clone_plan
@@ -74,6 +74,7 @@ def reinit(
     plans = _ask_for_plans(context, members, body)
     refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if dry_run:
+        permission.check(context, members, schema.REINITIALIZE)
         unready = forecast.unready(context, members, busy=not force)
         predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk)
         return context.print_output(forecast.render(cluster.scope, predicted))

@@ -29,6 +29,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
         if cluster is None:
             raise UsageError("--yes needs the name of the cluster to remove", hint="Write `pgctl remove CLUSTER --yes`.")
         confirm = cluster
+    context.require_dcs()
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
         context.print_tables(cluster_view.render((found,), for_people=watch.for_people(context)))

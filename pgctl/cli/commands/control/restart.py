@@ -12,7 +12,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, restart_risks
+from pgctl.cli.operations import forecast, leader_restart, permission, restart_risks
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import prompt, times
@@ -91,6 +91,7 @@ def restart(
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
     down = {} if at else restart_risks.down_members(context, cluster, patient=for_cron and not sys.stdout.isatty())
     if dry_run:
+        permission.check(context, members, schema.RESTART)
         context.warn(*_warnings(cluster, members, wanted, down))
         return context.print_output(forecast.render(cluster.scope, _forecast(context, cluster, members, wanted, down)))
     if wanted.force or context.quiet:

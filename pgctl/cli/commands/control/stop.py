@@ -32,6 +32,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     The primary stops first, so that the standbys get all of its WAL. The agents keep running, in maintenance mode. The
     servers stay down until `pgctl start`, also if their hosts reboot.
     """
+    context.require_dcs()
     found = context.read_cluster(cluster)
     _check(context, found)
     if not force:
@@ -58,6 +59,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     Then the command turns automatic failover on again. If the primary's host is missing, automatic failover stays off. Run
     `pgctl resume` in that case, to let a standby take over.
     """
+    context.require_dcs()
     found = context.read_cluster(cluster)
     context.if_interrupted = "Run the same command again."
     results: list[MemberResult] = []

@@ -4,7 +4,7 @@ import click
 
 from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
+from pgctl.cli.operations import forecast, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover import SwitchoverResult
@@ -15,6 +15,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.rest import schema
 
 
 @options.command("switchover")
@@ -108,6 +109,8 @@ def _request(
     force: bool,
 ) -> ExitCode:
     """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
+    if dry_run:
+        permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
     is_planned = request.switchover and not request.allow_hazard
     statuses = (
         member_operations.try_cluster(context, cluster) if is_planned else member_operations.ask_cluster(context, cluster)

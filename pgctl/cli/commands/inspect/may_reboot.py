@@ -28,6 +28,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     needs it for a quorum, or if the clients' address needs it. Exits with status 4 if the DCS does not answer. The answer
     is not a reservation, so reboot one host at a time.
     """
+    context.require_dcs()  # what an agent last saw of etcd's quorum is too old for this
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     scope = context.scope(cluster)
     name = member or _own_name(context, scope)

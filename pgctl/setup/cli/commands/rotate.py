@@ -5,7 +5,7 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.primitives.errors import ConfigError, RequestRefused, UsageError
+from pgctl.primitives.errors import ConfigError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, configuration, contact, etcd_members, host, next_host, x509
 from pgctl.setup.admission import Request
@@ -78,6 +78,7 @@ def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
         f"The new passwords are in {LAYOUT.configuration} on every member. Applications keep theirs.",
         "Give them to whoever else uses these accounts: Prometheus (restapi.reader), scripts, an unpaired standby cluster.",
     )
+    _mention_access_files(context, "stay valid")
 
 
 def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) -> None:
@@ -103,6 +104,20 @@ def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) ->
         "The previous one works for them until the next change.",
         "Client certificates that the old CA has signed no longer work.",
     )
+    _mention_access_files(
+        context, "trust a former CA. Those of the previous one work until the next change, so replace them"
+    )
+
+
+def _mention_access_files(context: CommandContext, fate: str) -> None:
+    """Names the files, because whoever had the old secrets could make one."""
+    try:
+        grants, _ = context.store(context.scope(None)).read_grants(budget=context.budget())
+    except StoreUnreachable as error:
+        context.warn(f"the access files could not be read, so check them with `pgctl access`: {error}")
+        return
+    if names := sorted({grant.name for grant in grants if grant.is_valid(context.clock.wall())}):
+        context.print_message(f"The access files of {', '.join(names)} {fate}. To end one: `pgctl access revoke NAME`")
 
 
 def _witness(context: CommandContext, text: str, member: str, token: str) -> None:

@@ -21,6 +21,7 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
 
     `new` prints the command to run on another host. A token is valid for one use within an hour; `delete` revokes it.
     """
+    context.require_dcs()
     if ids and what != "delete":
         raise UsageError(f"`token {what}` takes no ID")
     if standby_cluster:

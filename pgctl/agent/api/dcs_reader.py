@@ -1,0 +1,50 @@
+"""Reads the DCS for requests that come with an access file.
+
+Each request is checked against a reading that began after it arrived. So no agent accepts a file once its revocation is
+stored, not even an agent that is partitioned or whose loop hangs.
+"""
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from pgctl.agent.api.validation.request import Refused
+from pgctl.agent.shared.services import SharedServices
+from pgctl.dcs import keys
+from pgctl.dcs.store import Snapshot
+from pgctl.model import access_grants
+from pgctl.model.access_grants import Grant
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
+
+_BUDGET = Seconds(3.0)
+_SPACING = 0.05
+"""The least seconds between two readings. Anybody can send a token, and must not flood the DCS that way."""
+
+
+class DcsReading(NamedTuple):
+    snapshot: Snapshot
+    grants: tuple[Grant, ...]
+
+
+class DcsReader:
+    """One thread uses it. A reading, or its failure, serves all requests that have waited for it."""
+
+    def __init__(self, services: SharedServices) -> None:
+        self._services = services
+        self._begun = Instant(0)
+        self._reading: DcsReading | None = None
+
+    def read_after(self, moment: Instant) -> DcsReading:
+        """Returns a reading that began after that moment. Raises Refused."""
+        clock = self._services.clock
+        if self._begun <= moment:
+            clock.sleep(Seconds(self._begun + _SPACING - clock.now()))
+            self._begun = clock.now()
+            self._reading = None
+            with suppress(StoreUnreachable):  # the loop logs the cause, which is not for a client that is still unknown
+                snapshot = self._services.store.snapshot(budget=_BUDGET)
+                stored = snapshot.items.get(keys.ACCESS)
+                self._reading = DcsReading(snapshot, access_grants.read(stored.value) if stored else ())
+        if self._reading is None:
+            raise Refused(503, "this member cannot read the DCS, so it cannot check the access file")
+        return self._reading

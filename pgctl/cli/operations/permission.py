@@ -1,0 +1,25 @@
+"""Asks agents whether they would accept a request from this account, for `--dry-run`. Changes nothing."""
+
+from collections.abc import Sequence
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.primitives.errors import RequestRefused
+from pgctl.rest import schema
+
+
+def check(context: CommandContext, members: Sequence[Member], path: str) -> None:
+    """Raises RequestRefused if one of these members would refuse this account a POST to that path.
+
+    The forecast reports members that are unreachable. Patroni and earlier releases cannot be asked.
+    """
+    for result in member_operations.send(context, members, "GET", schema.permission(path), timeout=3.0):
+        if result.status in (401, 403):
+            raise RequestRefused(f"{result.member} would refuse the request", detail=result.text)
+
+
+def check_leader(context: CommandContext, cluster: Cluster, path: str) -> None:
+    """Does the same for a request that goes to the leader, or without one to any member."""
+    check(context, (cluster.leader_member,) if cluster.leader_member else cluster.members, path)

@@ -1,0 +1,92 @@
+"""The document in which an agent passes a reading of the DCS on to the holder of an access file. Pure."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pgctl.dcs import keys
+from pgctl.dcs.store import Item, Snapshot
+from pgctl.model import backup
+from pgctl.model.cluster import Alarm, Revision
+from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.values import json_values, program_settings
+from pgctl.model.values.etcd_status import EtcdStatus
+
+_AS_STORED = frozenset({
+    keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
+    keys.EVENTS, keys.PROMOTION, keys.UPGRADE,
+})  # fmt: skip
+"""The keys without secrets, besides those of members. A new key is not passed on until it is listed."""
+_HIDDEN_URL = "https://hidden.invalid"
+"""Stands for a secret URL. With anything but a URL the settings would be read as faulty."""
+
+
+class RelayedReading(NamedTuple):
+    """`alarms` and `etcd_members` are as the agent last saw them."""
+
+    scope: str
+    snapshot: Snapshot
+    alarms: tuple[Alarm, ...] = ()
+    etcd_members: tuple[EtcdStatus, ...] = ()
+
+
+def write(reading: RelayedReading) -> str:
+    """Returns the document, which has no secrets and no hashes of any."""
+    items = {
+        key: {"value": value, "revision": item.revision}
+        for key, item in reading.snapshot.items.items()
+        if (value := _public_value(key, item.value)) is not None
+    }
+    return json_values.dump(
+        {
+            "scope": reading.scope,
+            "keys": items,
+            "alarms": [alarm._asdict() for alarm in reading.alarms],
+            "etcd_members": [member._asdict() for member in reading.etcd_members],
+        }
+    )
+
+
+def read(text: str) -> RelayedReading | None:
+    """Reverses `write`, or returns None for any other text. The snapshot itself has no revision."""
+    document = json_values.fields(json_values.load(text))
+    scope = json_values.text(document.get("scope"))
+    stored = json_values.mapping(document.get("keys"))
+    if not scope or stored is None:
+        return None
+    items = {}
+    for key, fields in stored.items():
+        match fields:
+            case {"value": str(value), "revision": int(revision)}:
+                items[key] = Item(value, Revision(revision))
+            case _:
+                return None
+    return RelayedReading(
+        scope,
+        Snapshot(items, Revision(0)),
+        tuple(json_values.record(Alarm, row) for row in json_values.rows(document.get("alarms"))),
+        tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
+    )
+
+
+def _public_value(key: str, value: str) -> str | None:
+    """Returns what may be shown of a key, or None if nothing."""
+    if key == keys.CONFIG:
+        config = cluster_documents.read_config(value)
+        if config is None:
+            return "unreadable"
+        return cluster_documents.write_config(_without_passwords(program_settings.without_secrets(config, _HIDDEN_URL)))
+    if key == keys.BACKUP:
+        repositories = (each._replace(configuration="", proposed="") for each in backup.read(value))
+        return json_values.dump(backup.to_mapping(backup.BackupState(*repositories)))
+    return value if key in _AS_STORED or keys.member_name(key) else None
+
+
+def _without_passwords(section: Mapping[str, object]) -> dict[str, object]:
+    """Hides the passwords that an operator has put among the settings. pgctl itself stores none there."""
+    shown = dict(section)
+    for name, value in section.items():
+        if isinstance(value, Mapping):
+            shown[name] = _without_passwords(value)
+        elif name.endswith("password"):
+            shown[name] = program_settings.HIDDEN
+    return shown

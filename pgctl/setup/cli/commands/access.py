@@ -1,0 +1,191 @@
+"""`pgctl access`: the files with which a person or job uses the cluster from a host that is no member."""
+
+import os
+import secrets
+import stat
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+
+import click
+
+from pgctl.cli import options, relayed_store
+from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import messages, times
+from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.config import access_file
+from pgctl.config.sections import CtlSection
+from pgctl.dcs import relay
+from pgctl.dcs.store import Applied
+from pgctl.model import access_grants, health
+from pgctl.model.access_grants import Grant
+from pgctl.model.member import Member
+from pgctl.primitives.errors import RequestRefused, UsageError
+from pgctl.primitives.units import Wall
+from pgctl.rest import certificates, schema
+from pgctl.rest.client import CallResult, MemberClient
+
+_DAY = 86400.0
+_LIFETIME = 90 * _DAY
+_LONGEST = 3660 * _DAY
+_MOST_FILES = 200
+"""Every agent reads the list in each cycle."""
+
+Grants = tuple[Grant, ...]
+
+
+@options.command("access")
+@click.argument("what", type=click.Choice(["list", "new", "revoke"]), default="list")
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option("--operate", is_flag=True, help="With `new`: the file may also switch over and restart, and not only read.")
+@click.option("--expires", type=options.Duration(min=1), help="With `new`: how long the file is valid.  [default: 90d]")
+def access(context: CommandContext, what: str, names: tuple[str, ...], operate: bool, expires: float | None) -> None:
+    """Create, list and revoke access files for laptops and CI jobs.
+
+    Run it on a member. `pgctl access new alice --operate > alice.yaml` writes a file for one person or job, with which pgctl
+    works on any host that reaches the agents. It has no key or password of the cluster. `revoke` takes names, or the IDs of
+    single files.
+    """
+    if what != "new" and (operate or expires is not None):
+        raise UsageError("--operate and --expires belong to `access new`")
+    if what == "new":
+        _new(context, names, operate, _LIFETIME if expires is None else expires)
+    elif what == "revoke":
+        _revoke(context, names)
+    elif names:
+        raise UsageError("`access list` takes no name")
+    else:
+        grants, _ = context.store(_read_scope(context)).read_grants(budget=context.budget())
+        context.print_output(_render(grants, context.clock.wall()))
+
+
+def _read_scope(context: CommandContext) -> str:
+    """Returns the cluster's name, once it is known that the cluster exists and that its DCS is at hand."""
+    context.require_dcs()
+    return context.read_cluster(journal=False).scope
+
+
+def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifetime: float) -> None:
+    if len(names) != 1 or not access_grants.is_name(names[0]):
+        hint = "Use up to 64 ASCII letters, digits and . _ @ + -, as in `pgctl access new alice > alice.yaml`."
+        raise UsageError("`access new` needs the name of one person or job", hint=hint)
+    if not lifetime <= _LONGEST:
+        raise UsageError("--expires must be ten years or less")
+    if context.output_format not in (Format.PRETTY, Format.YAML):
+        raise UsageError("an access file is always YAML", hint="Leave out --format.")
+    _make_stdout_private()
+    context.require_dcs()
+    cluster = context.read_cluster(journal=False)
+    members = [member for member in health.with_silent(cluster) if member.api_url]
+    if not members:
+        raise RequestRefused(f"no agent of {cluster.scope} is known", hint="Start the agents first.")
+    section = _new_section(context.configuration().ctl, members)
+    now = context.clock.wall()
+    grant = Grant(names[0], access_grants.digest(section.token), Wall(int(now + lifetime)), may_operate, local_user())
+    summary = f"{grant.name} may {grant.right} {cluster.scope} until {_expiry(grant)}."
+    comment = (
+        f"{summary} The ID of this file is {grant.id}.\nKeep it secret. Use it with -c, or as ~/.config/pgctl/pgctl.yaml."
+    )
+    # The file comes first, so that a full disk leaves no valid token that nobody has.
+    context.print_text(access_file.write(cluster.scope, section, comment))
+    _change(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
+    context.sent_requests.append(f"access file for {grant.name}")
+    messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
+    _try_file(context, section, members)
+
+
+def _make_stdout_private() -> None:
+    """Sets mode 0600 on the new file that the shell has opened. Call it before root becomes the configuration's owner."""
+    with suppress(OSError):
+        descriptor = sys.stdout.fileno()
+        status = os.fstat(descriptor)
+        if stat.S_ISREG(status.st_mode) and status.st_size == 0:
+            os.write(descriptor, b"")  # fails for a file that the caller of sudo may only read
+            os.fchmod(descriptor, 0o600)
+
+
+def _new_section(own: CtlSection, members: Sequence[Member]) -> CtlSection:
+    """Returns a login with a new token. It takes only certificates from the CA's file, which may also hold a key."""
+    return CtlSection(
+        insecure=own.insecure,
+        verify=own.verify,
+        agents=tuple(schema.endpoint(member.api_url or "", "") for member in members),
+        token=access_grants.TOKEN_PREFIX + secrets.token_hex(access_grants.TOKEN_BYTES),
+        cacert_text="".join(certificates.split(options.read_file(own.cacert))) if own.cacert else "",
+    )
+
+
+def _with_grant(grants: Grants, new: Grant, now: Wall) -> Grants:
+    """Adds a grant. Expired ones stay while there is space, so that their holders learn why they are refused."""
+    kept = grants if len(grants) < _MOST_FILES else tuple(grant for grant in grants if grant.is_valid(now))
+    if len(kept) >= _MOST_FILES:
+        raise RequestRefused(f"the new file is not valid: a cluster can have {_MOST_FILES}", hint="Revoke some first.")
+    return (*kept, new)
+
+
+def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Member]) -> None:
+    """Warns of agents with which the file does not work, or does not protect anything."""
+    for answer in _ask(context, section, members, schema.DCS):
+        if answer.response is None or relay.read(answer.response.text) is None:
+            context.warn(f"the file does not work with {answer.call.name} now: {relayed_store.problem_of(answer)}")
+    anonymous = _ask(context, section._replace(token=""), members, schema.permission(schema.RESTART))
+    if names := [answer.call.name for answer in anonymous if answer.document.get("permitted")]:
+        context.warn(
+            f"requests to {', '.join(names)} need no login, so they also work without a file: set restapi.authentication"
+        )
+    if any(url.startswith("http:") for url in section.agents):
+        context.warn("the REST API has no TLS, so the file's token crosses the network unencrypted: set restapi.certfile")
+
+
+def _ask(context: CommandContext, section: CtlSection, members: Sequence[Member], path: str) -> tuple[CallResult, ...]:
+    calls = [member_operations.request(member, "GET", path) for member in members]
+    with closing(MemberClient(section, clock=context.clock)) as client:
+        return client.call_all(calls, budget=context.budget(4.0))
+
+
+def _revoke(context: CommandContext, names: Sequence[str]) -> None:
+    if not names:
+        raise UsageError("`access revoke` needs a name or an ID", hint="`pgctl access` lists them.")
+
+    def is_named(grant: Grant) -> bool:
+        return grant.name in names or grant.id in names
+
+    def without_named(grants: Grants) -> Grants:
+        known = {word for grant in grants for word in (grant.name, grant.id)}
+        if unknown := [name for name in names if name not in known]:
+            raise RequestRefused(
+                f'nothing was revoked: there is no access file "{unknown[0]}"', hint="`pgctl access` lists them."
+            )
+        return tuple(grant for grant in grants if not is_named(grant))
+
+    revoked = tuple(filter(is_named, _change(context, _read_scope(context), without_named)))
+    lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
+    table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))
+    context.print_output(CommandOutput(lines, table, [{"name": grant.name, "id": grant.id} for grant in revoked]))
+
+
+def _change(context: CommandContext, scope: str, change: Callable[[Grants], Grants]) -> Grants:
+    """Stores the changed grants, and returns the former ones. If another command comes between, it begins again."""
+    store = context.store(scope)
+    deadline = context.deadline()
+    while True:
+        grants, revision = store.read_grants(budget=context.budget())
+        if isinstance(store.write_grants(change(grants), expect=revision, budget=context.budget()), Applied):
+            return grants
+        if context.clock.now() >= deadline:
+            raise RequestRefused("nothing was stored: other commands keep changing the access files", hint="Try again.")
+
+
+def _expiry(grant: Grant) -> str:
+    return times.to_text(times.local_time(grant.expires))
+
+
+def _render(grants: Grants, now: Wall) -> CommandOutput:
+    rows = tuple(
+        (grant.name, grant.id, grant.right, _expiry(grant), "valid" if grant.is_valid(now) else "expired", grant.issued_by)
+        for grant in grants
+    )
+    table = Table(("Name", "ID", "May", "Expires", "State", "Issued by"), rows)
+    value = [dict(zip(("name", "id", "may", "expires", "state", "issued_by"), row, strict=True)) for row in rows]
+    return CommandOutput((table if rows else "There is no access file.",), table, value)

@@ -1,0 +1,233 @@
+"""Access files: the real command line, and real REST servers with TLS over one DCS."""
+
+import json
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from pgctl import features
+from pgctl.agent.api.dcs_reader import DcsReader
+from pgctl.agent.api.server import RestServer
+from pgctl.agent.api.validation.table import ROUTES
+from pgctl.cli.program import cli
+from pgctl.config import load
+from pgctl.config.sections import Credentials
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest.client import ApiCall, MemberClient
+from tests.contract.certificates import Authority
+from tests.unit.agent import snapshots
+from tests.unit.agent.fakes import rest_services
+from tests.unit.agent.site import LOCAL
+
+pytestmark = pytest.mark.needs("openssl")
+
+ALL_ROUTES = {
+    **ROUTES,
+    **{key: route for each in features.load("agent.extension", "EXTENSION") for key, route in each.routes.items()},
+}
+
+
+class Site:
+    def __init__(self, prod, stack):
+        self.prod = prod
+        self.ca = Authority(prod.directory / "ca")
+        cert, key = self.ca.issue("host", "/CN=host")
+        accounts = {"administrator": Credentials("pgctl", "SECRET"), "reader": Credentials("reader", "SECRET")}
+        self.services, self.urls = {}, {}
+        for name in "abc":
+            services = self.services[name] = rest_services(replace(snapshots.host(), name=name))
+            services.store = ClusterStore(prod.open("prod"), "prod")
+            server = RestServer(replace(LOCAL, certfile=cert, keyfile=key, **accounts), services, routes=ALL_ROUTES)
+            server.start()
+            stack.callback(services.wakeup.close)
+            stack.callback(server.stop)
+            self.urls[name] = f"https://127.0.0.1:{server.ports[0]}"
+            prod.member(name, "primary" if name == "a" else "replica", api_url=f"{self.urls[name]}/patroni")
+        self.log_in("pgctl")
+
+    def log_in(self, account, cacert=None):
+        self.prod.configure(f"ctl: {{cacert: {cacert or self.ca.cacert}, auth: '{account}:SECRET'}}\n")
+
+    def issue(self, name, *options, **changes):
+        made = self.prod.run("access", "new", name, *options)
+        assert made.exit_code == 0 and "warning" not in made.stderr, made.stderr
+        document = yaml.safe_load(made.stdout)
+        file = self.prod.directory / f"{document['access']['token'][-8:]}.yaml"
+        document["access"] |= changes
+        file.write_text(yaml.safe_dump(document) if changes else made.stdout)
+        return file
+
+    def ask(self, file, method, path, name="a"):
+        with closing(MemberClient(load.load_ctl(str(file)).ctl)) as client:
+            return client.call(ApiCall(name, self.urls[name], method, path), budget=30)
+
+
+@pytest.fixture
+def site(prod):
+    with ExitStack() as stack:
+        yield Site(prod, stack)
+
+
+def run(file, *words):
+    return CliRunner().invoke(cli, ["-c", str(file), *words])
+
+
+def test_a_file_shows_what_a_member_sees(site) -> None:
+    file = site.issue("alice")
+    for words in ("list",), ("history",), ("show-config",), ("list", "--all"), ("list", "other"):
+        here, there = run(file, *words), site.prod.run(*words)
+        assert (here.exit_code, here.output) == (there.exit_code, there.output)
+
+
+def test_neither_the_file_nor_what_it_reads_has_a_secret(site) -> None:
+    ca = Path(site.ca.cacert)
+    ca.write_text(ca.read_text() + ca.with_suffix(".key").read_text())
+    site.prod.put("config", {"notify": {"url": "https://hooks.example/SECRET"}, "postgresql": {"x": {"password": "SECRET"}}})
+    site.prod.put("backup", {"configuration": "SECRET", "second": {"repository": "/b", "proposed": "SECRET"}})
+    site.prod.put("join_tokens", {"tokens": [{"secret": "SECRET"}]})
+    site.prod.put("of_a_later_release", "SECRET")
+    file = site.issue("alice", "--operate")
+    relayed = site.ask(file, "GET", "/dcs")
+    assert "SECRET" not in file.read_text() + relayed.text and "PRIVATE" not in file.read_text()
+    assert relayed.json()["keys"].keys() == site.prod.stored() - {"access", "join_tokens", "of_a_later_release"}
+    assert load.load_ctl(str(file)).ctl.token not in json.dumps(site.prod.get("access"))
+    assert "notify" not in run(file, "list").stderr
+    assert site.ask(site.prod.config, "GET", "/dcs").status == 403
+
+
+def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) -> None:
+    reader, operator = site.issue("bob"), site.issue("alice", "--operate")
+    everyday = {"/switchover", "/failover", "/restart", "/reload", "/pause", "/reinitialize", "/reinitialize-check"}
+    for method, path in ALL_ROUTES.keys() - {("POST", "/join")}:  # it has its own token
+        assert site.ask(reader, method, path).status == 403, path
+        assert site.ask(operator, "GET", f"/permission{path}").status == (200 if path in everyday else 403), path
+        assert path in everyday or site.ask(operator, method, path).status == 403, path
+    assert site.services["a"].command_queue.empty
+
+
+def test_an_operator_cannot_write_the_dcs_or_issue_anything(site) -> None:
+    file = site.issue("alice", "--operate")
+    before = site.prod.store.snapshot(budget=30).items
+    for line in (
+        "access new x",
+        "access revoke alice",
+        "access",
+        "token new",
+        "edit-config --force -s ttl=40",
+        "may-reboot a",
+    ):
+        refused = run(file, *line.split())
+        assert refused.exit_code == 1 and "does not work with an access file" in refused.stderr and not refused.stdout
+    assert site.prod.store.snapshot(budget=30).items == before
+
+
+@pytest.mark.parametrize("ending", ["revoked", "expired", "damaged"])
+def test_every_agent_refuses_an_ended_file_at_once(site, ending) -> None:
+    file = site.issue("alice", "--operate")
+    if ending == "revoked":
+        assert site.prod.run("access", "revoke", "alice").exit_code == 0
+    else:
+        (grant,) = site.prod.get("access")["files"]
+        site.prod.put("access", {"files": [grant | {"expires": 86400}]} if ending == "expired" else "{")
+    for name in site.urls:
+        assert [site.ask(file, *request, name).status for request in (("GET", "/cluster"), ("POST", "/reload"))] == [
+            401,
+            401,
+        ]
+    refused = run(file, "list")
+    assert refused.exit_code == 1 and ("expired on 1970-01-02" if ending == "expired" else "revoked") in refused.stderr
+
+
+def test_an_id_revokes_one_file_of_a_name(site) -> None:
+    old, new = site.issue("ci"), site.issue("ci")
+    assert site.prod.run("access", "revoke", "ci", "cj").exit_code == 1
+    assert site.prod.run("access", "revoke", site.prod.rows("access")[0]["id"]).exit_code == 0
+    assert [run(file, "history").exit_code for file in (old, new)] == [1, 0]
+
+
+def test_agents_that_hang_lack_the_dcs_or_are_older_are_passed_over(site) -> None:
+    def partitioned(budget):
+        raise StoreUnreachable("could not reach etcd")
+
+    older = site.prod.agent("older")
+    older.answers["GET", "/dcs"] = (200, {"state": "running"})
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        agents = [f"https://127.0.0.1:{hanging.getsockname()[1]}", older.url, site.urls["a"], site.urls["b"]]
+        file = site.issue("alice", "--operate", agents=agents)
+        site.services["a"].store.snapshot = partitioned
+        assert site.ask(file, "POST", "/reload").status == 503 and site.services["a"].command_queue.empty
+        assert len(json.loads(run(file, "list", "-f", "json").stdout)) == 3
+
+
+def test_requests_that_wait_together_share_a_reading(site) -> None:
+    reader, clock = DcsReader(site.services["a"]), site.services["a"].clock
+    arrived = clock.now()
+    first = reader.read_after(arrived)
+    assert reader.read_after(arrived) is first and reader.read_after(clock.now()) is not first
+
+
+def test_a_dry_run_refuses_what_the_account_may_not_do(site) -> None:
+    file = site.issue("bob")
+    site.log_in("reader")
+    for words in ("restart",), ("reinit", "b"), ("switchover", "b"), ("failover", "b"):
+        for config, why in (file, "of bob may only read"), (site.prod.config, "this account may read"):
+            refused = run(config, *words, "--dry-run")
+            assert refused.exit_code == 1 and why in refused.stderr
+
+
+def test_an_unknown_ca_is_named(site, tmp_path) -> None:
+    other = Authority(tmp_path / "other").cacert
+    refused = run(site.issue("alice", ca=Path(other).read_text()), "list")
+    assert refused.exit_code == 1 and "CA does not vouch" in refused.stderr
+    site.log_in("pgctl", other)
+    assert "cannot verify the certificate of a" in site.prod.run("status").stdout
+    assert "certificate of a cannot be verified" in site.prod.run("pause").stderr
+
+
+@pytest.mark.parametrize("damage", [{"token": "pgctl_12"}, {"agents": []}, {"agents": ["db1"]}, {"ca": "x"}, {"ca": "é"}])
+def test_a_damaged_file_is_named(site, damage) -> None:
+    refused = run(site.issue("alice", **damage), "list")
+    assert refused.exit_code == 1 and f"access.{next(iter(damage))}" in refused.stderr
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "new",
+        "new a b",
+        "new a/b",
+        "new a --expires 0",
+        "new a --expires nan",
+        "new a --expires 9999d",
+        "revoke",
+        "--operate",
+    ],
+)
+def test_wrong_arguments_issue_nothing(prod, line) -> None:
+    assert prod.run("access", *line.split()).exit_code == 2 and "access" not in prod.stored()
+
+
+def test_only_a_file_that_was_written_is_valid_and_it_is_private(prod, tmp_path) -> None:
+    def issue(path):
+        with open(path, "w", encoding="utf-8") as file:
+            command = [sys.executable, "-m", "pgctl.cli.main", "-c", prod.config, "access", "new", "alice"]
+            return subprocess.run(command, stdout=file, stderr=subprocess.PIPE, text=True, check=False)
+
+    assert issue("/dev/full").returncode == 1 and "access" not in prod.stored()
+    warnings = issue(tmp_path / "alice").stderr
+    assert (tmp_path / "alice").stat().st_mode & 0o777 == 0o600
+    assert "does not work with a now" in warnings and "no TLS" in warnings
+
+
+def test_a_host_without_any_configuration_is_told_so(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(load, "CTL_DEFAULTS", (str(tmp_path / "none"),))
+    for words in ("list",), ("list", "prod"), ("restart", "--pending"), ("history",), ("switchover",):
+        assert "there is no configuration on this host" in CliRunner().invoke(cli, words).stderr
