@@ -452,6 +452,7 @@ class Injector:
             node.slow_jobs = node.slow_checkpoints = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0
+            workload_model.end_spread_checkpoint(self._world, node.server)
             node.stale_for = node.clock.wall_off = node.server.slow_disk = node.slow_steps = node.slow_store = 0.0
             node.lose_replies = node.late_requests = node.slow_stop = node.fence.late = node.fence.process.frozen_until = 0.0
             if node.agent is not None:

@@ -22,16 +22,16 @@ def run_batch_job(world: Any, primary: Server, seconds: float, lasts: float) -> 
         if server.redo is None:
             server.redo = primary.flushed
             server.dirty = seconds
-            world.at(lasts, lambda server=server: _end_spread_checkpoint(world, server))
+            world.at(lasts, lambda server=server: end_spread_checkpoint(world, server))
     return True
 
 
-def _end_spread_checkpoint(world: Any, server: Server) -> None:
+def end_spread_checkpoint(world: Any, server: Server) -> None:
     server.dirty = 0.0
     if server.running:
         server.recycle()
     else:
-        world.at(5.0, lambda: _end_spread_checkpoint(world, server))
+        world.at(5.0, lambda: end_spread_checkpoint(world, server))
 
 
 def delay_replay(world: Any, primary: Server, seconds: float) -> bool:
