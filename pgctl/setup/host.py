@@ -172,7 +172,7 @@ class Worker:
                     step.run()
                 else:
                     with privileges.as_root() if step.root else nullcontext():
-                        run(step.words)
+                        run(step.words, timeout=None if step.has_own_deadline else _LONGEST)
         except OSError as error:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
@@ -208,7 +208,7 @@ class Worker:
             os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 
-def run(words: Sequence[str], *, timeout: float = _LONGEST) -> str:
+def run(words: Sequence[str], *, timeout: float | None = _LONGEST) -> str:
     """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
         done = subprocess.run(

@@ -9,7 +9,7 @@ from pgctl.config.layout import Layout
 from pgctl.setup.facts import ENTRY_FILES, RETIRED, DebianServer
 from pgctl.setup.steps import Command, File, Step, systemctl
 
-STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")
+STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
 _OF_THE_CLUSTER = ("synchronous_standby_names", "synchronized_standby_slots", "hba_file", "ident_file", "cluster_name")
 _OF_THE_AGENT = (
     "patroni.dynamic.json",

@@ -39,6 +39,8 @@ class Command(NamedTuple):
 
     words: tuple[str, ...]
     root: bool = False
+    has_own_deadline: bool = False
+    """It may take as long as a checkpoint, and ends by itself if it makes no progress."""
 
 
 class Call(NamedTuple):
