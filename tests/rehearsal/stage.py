@@ -90,7 +90,10 @@ class Stage:
 
     def _note(self, output):
         self.tokens = re.findall(r"pgctl join \S+\s+([\w.-]{16,})", output) or self.tokens
-        for name, pattern in ("passphrase", r"The passphrase of the backups:\s+(\S+)"), ("password", r"//shop:([^@\s]+)@"):
+        for name, pattern in (
+            ("passphrase", r"The passphrase of the backups:\n\n +(\S+)"),
+            ("password", r"//shop:([^@\s]+)@"),
+        ):
             if found := re.search(pattern, output):
                 (self.outside / name).write_text(found[1])
 
