@@ -66,7 +66,7 @@ def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
 
 def build(steps: Steps, job: BuildUpgrade) -> None:
     steps.server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
-    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
     live_upgrade(steps.server, partial(_report, steps)).build(job.conf, job.source, job.to, steps.after(_BUILD_WITHIN))
 
 
@@ -93,10 +93,10 @@ def watch(steps: Steps, _job: WatchUpgrade) -> None:
 def fall_back(steps: Steps, job: FallBack) -> None:
     """Leaves the server stopped: it is promoted as a standby is, to a timeline that nobody has used."""
     if steps.server.is_running():
-        steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
+        steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
     steps.start(job.conf, steps.after(_PREPARE_WITHIN))
     live_upgrade(steps.server).detach(steps.after(_BUILD_WITHIN))
-    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
 
 
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
@@ -118,7 +118,7 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
                 steps.cut_off()
                 server.reload()
                 handover.complete(steps.after(_HAND_OVER_WITHIN))
-                server.stop(StopMode.FAST, deadline=steps.after(job.timeout))
+                server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
                 handover.release(steps.after(_HAND_OVER_WITHIN))
                 if job.keep_former:
                     live_upgrade(server).begin_rollback(handover, steps.after(_HAND_OVER_WITHIN))
