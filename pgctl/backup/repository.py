@@ -165,6 +165,7 @@ def files(
         "archive-push": {
             "io-timeout": 10,  # a server that stops waits for it
             **({} if repository.is_directory else _PARALLEL_ARCHIVING),
+            **({"compress-level": 1} if general["compress-type"] == "zst" else {}),  # a third less processor time than 3
         },
     }
     sections = {

@@ -56,6 +56,19 @@ def test_a_members_files_keep_the_digest_and_the_users_options_win():
     assert BUCKET.scrubbed("hush, open sesame") == "<redacted>, <redacted>" and "hush" not in repr(BUCKET)
 
 
+@pytest.mark.parametrize(
+    ("location", "options", "expected"),
+    [
+        ("s3://b", {}, ["archive-async=y", "process-max=4", "compress-level=1"]),
+        ("s3://b", {"archive-async": "n", "compress-type": "none"}, ["process-max=4"]),
+        ("/r", {"compress-level": "6"}, []),
+    ],
+)
+def test_archiving_is_tuned_for_speed_unless_the_user_has_chosen(location, options, expected):
+    text = repository.files(Repository(location, "", options), PurePath("/d"), {})["pgbackrest.conf"]
+    assert text.partition("[global:archive-push]")[2].partition("[")[0].split() == ["io-timeout=10", *expected]
+
+
 def test_the_digest_of_a_repository_that_an_earlier_release_wrote_is_the_same():
     assert BUCKET.digest == "efea993bb958150adaadf5686c6aa4d7bd45606f05a310c87f808ee4a20e684b"
 
