@@ -10,7 +10,7 @@ from pgctl.model.hot_pages import CHUNK_BYTES
 from pgctl.postgresql import run
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.operations.analyze import Analysis
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, queries
 from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import member, soon
 from tests.contract.services import PATIENCE, wait_for
@@ -104,6 +104,13 @@ def test_tables_are_analyzed_once_for_each_promotion_and_a_locked_one_later(alph
     assert analysis.analyzed == 0
 
 
+def test_analyze_leaves_the_last_connections_to_others(alpha):
+    alpha.sql("ALTER SYSTEM SET superuser_reserved_connections = 48")
+    alpha.server.restart(alpha.primary_conf(), deadline=soon())
+    with pytest.raises(ServerError, match="max_connections"):
+        Analysis(2).proceed(alpha.server.configured())
+
+
 def test_a_long_analyze_gives_way(alpha):
     alpha.sql("CREATE DATABASE app")
 
@@ -127,6 +134,8 @@ def test_a_long_analyze_gives_way(alpha):
             try:
                 work = pool.submit(Analysis(2).proceed, instance)
                 wait_for(lambda: bool(alpha.sql(f"{SESSIONS} AND wait_event = 'PgSleep'")), what="ANALYZE to run")
+                activity = queries._ACTIVITY.replace("'10 s'", "'0 s' AND pid <> pg_backend_pid()")
+                assert not alpha.sql(activity), "a preferred leader does not wait for it"
                 disturb()
                 with pytest.raises(ServerError, match=message):
                     work.result(PATIENCE)

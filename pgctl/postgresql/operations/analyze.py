@@ -28,6 +28,10 @@ _TRANSIENT = ("55P03", "57", "53", "40", "08")
 """SQLSTATEs and their classes: a lock timeout, a cancellation, a lack of resources, a deadlock, a lost connection."""
 
 _AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setting('track_counts')::bool"
+_HAS_FREE_CONNECTIONS = """
+SELECT count(*) + 2 <= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+FROM pg_stat_activity WHERE backend_type = 'client backend'"""
+"""The reserved ones are for the agent's probes and for an operator."""
 _PREPARE = """
 SET synchronous_commit = local; SET lock_timeout = '100ms'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 100;
 SET vacuum_cost_page_hit = 1; SET vacuum_cost_page_miss = 10; SET vacuum_cost_page_dirty = 20;
@@ -67,6 +71,8 @@ class Analysis:
                 return
             databases = inspection.databases(watcher, instance.after(_ANSWER_WITHIN))
             for database in (each for each in databases if each not in self._finished_databases):
+                if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_ANSWER_WITHIN))[0]:
+                    raise ServerError("nearly all of max_connections are in use")
                 try:
                     self._analyze_database(instance, watcher, database)
                     self._finished_databases.add(database)

@@ -211,6 +211,7 @@ SELECT 'a backup runs: process ' || pid FROM pg_stat_activity
 UNION ALL
 SELECT 'a transaction of process ' || pid || ' runs since ' || date_trunc('second', xact_start) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND xact_start < clock_timestamp() - interval '10 s'
+    AND application_name <> 'pgctl analyze'
 LIMIT 1"""
 STATEMENT_TIMEOUT = Seconds(2.0)
 """The limit for statements on the connection that `probe` keeps."""
