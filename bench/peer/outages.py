@@ -1,5 +1,6 @@
 """Measures what a client sees when the primary is moved or lost. Each measurement yields a figure as soon as it is known."""
 
+import random
 import signal
 import time
 from collections.abc import Iterator
@@ -38,10 +39,13 @@ class Trial:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.client = Client()
-        self._ready = time.monotonic() + NEW_CLUSTER["loop_wait"]
-        """By then the agents have published that the cluster is whole."""
         self.old = cluster.primary()
         self.host = cluster.hosts[self.old]
+        self.allow_cycles(1)  # in which the agents publish that the cluster is whole
+
+    def allow_cycles(self, count: float) -> None:
+        """Has `serving` wait until so many of the agents' cycles have passed."""
+        self._ready = time.monotonic() + count * NEW_CLUSTER["loop_wait"]
 
     def run(self, sql: str) -> None:
         self.cluster.query(self.old, sql)
@@ -185,6 +189,7 @@ def reboot(trial: Trial) -> Iterator[Figure]:
 
 
 def kill_postmaster(trial: Trial) -> Iterator[Figure]:
+    trial.allow_cycles(random.uniform(1, 2))  # an agent that polls must not always be met at the same point of its cycle
     trial.dirty_buffers()
     with trial.serving():
         trial.host.kill("bin/postgres")
@@ -196,6 +201,7 @@ def lose_host(trial: Trial) -> Iterator[Figure]:
     if trial.cluster.size:
         trial.run(_MUCH_WAL)
         trial.cluster.wait_replayed(trial.old)
+        trial.allow_cycles(2.5)  # in which the agents advance the slots that nobody streams from
     with trial.serving():
         trial.begin_checkpoint()
         trial.lose_host()
