@@ -142,6 +142,7 @@ def from_laptop(stage, section):
             raise Failed("the event history does not name alice")
         if "restart" in command.text:
             stage.await_healthy()
+            stage.cast()
     hosts.run(LAPTOP, 'rm -r .config/pgctl && PGCTL_CONFIGURATION="$(cat dashboard.yaml)" pgctl list')
     hosts.run("db1", "pgctl access revoke dashboard")
     hosts.control("crash", LAPTOP)
