@@ -133,7 +133,7 @@ def from_laptop(stage, section):
     for command in section.commands:
         if "access revoke" in command.text:
             _rotate_with_access_files(stage)
-            _operate_without_db1(stage)
+            _operate_without_db1(stage, section)
         stage.play([command])
         if made := re.search(r"access new .*> (\S+)", command.text):
             hosts.run(command.host, f"mv {made[1]} /srv")
@@ -156,11 +156,11 @@ def _rotate_with_access_files(stage):
     stage.await_healthy()
 
 
-def _operate_without_db1(stage):
-    """db1 is the first agent that the file names."""
+def _operate_without_db1(stage, section):
+    """db1 is the first agent that the file names. The operator begins when the alert has come."""
     limit = _raise_max_connections()
     hosts.control("crash", "db1")
-    wait_for("db1's key to expire", lambda: not re.search("db1.*streaming", hosts.run(LAPTOP, "pgctl list")))
+    stage.await_alerts(section)
     print(hosts.run(LAPTOP, "pgctl restart --pending --force -v"))
     if [int(hosts.sql(host, "SHOW max_connections")) for host in ("db2", "db3")] != [limit] * 2:
         raise Failed("a server was not restarted")
