@@ -234,6 +234,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
         bool(member.hazard),
         not _is_remote(view, member),
         -member.tags.sync_priority,
+        -member.tags.failover_priority,  # only a synchronous standby is promoted
         member.name == view.recall(AddedCandidate).name,
         _RANK.get(standby.sender.sync_state, 2),
         not view.cluster.sync.is_standby(member.name),
