@@ -237,6 +237,7 @@ class Loop:
             promise=services.promise.read(),
             logical=services.logical_slots.result(),
             config_request=self._executor.config_request,
+            ended_requests=self._executor.ended.events,
             forgotten=self._executor.forgotten,
             hazard=services.published_state.inspection.hazard,
             silent=services.hosts.silent,

@@ -81,6 +81,7 @@ def test_a_restart_for_later_looks_at_its_conditions_in_its_time(cluster: Cluste
         return False
 
     cluster.wait("it is restarted in time", restarted)
+    cluster.wait("it is known who cancelled", lambda: any("@" in event.get("ended_by", "") for event in events(cluster)))
     cluster.wait_healthy()
 
 
@@ -115,7 +116,10 @@ def test_a_scheduled_restart_stops_after_a_failure(cluster: Cluster) -> None:
     before = [cluster.query(name, STARTED) for name in spared]
     restart_all_later(cluster, "huge_pages=on", "shared_memory_type=sysv")
     assert [cluster.query(name, STARTED) for name in spared] == before
-    assert all(f"the restart of {min(cluster.replicas())} failed" in cluster.log(name) for name in spared)
+    cluster.wait("the others have said so", lambda: sorted(members_with(cluster, "dropped")) == sorted(spared))
+    ended = [event for event in events(cluster) if event["what"] in ("restart", "dropped")]
+    assert ended[0]["failed"] and all("@" in event["by"] for event in ended)
+    assert [event["why"] for event in ended[1:]] == [f"the restart of {ended[0]['member']} failed"] * 2
 
 
 def test_the_leader_lock_moves_and_the_leader_s_server_restarts_as_a_standby(cluster: Cluster) -> None:

@@ -363,7 +363,7 @@ class CommandExecutor:
         is_requested = self.current_request is not None and self.current_request.id == number
         if self._schedule.is_restarting and not is_requested:
             if view.ended is not None and view.ended.job.request_id == number:
-                self._schedule.end_turn(succeeded=results.came_up(view.ended))
+                self._schedule.end_turn(succeeded=view.ended.achieved)
             elif job is None or job.job.request_id != number:
                 self._schedule.end_turn(succeeded=False)
         if restart := self._schedule.due_in_turn(view, busy=self.busy(view) is not None):

@@ -1,7 +1,6 @@
 """The answers to clients that wait for the result of a command. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.types.jobs import Restart
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failover_request import FailoverRequest
@@ -32,17 +31,11 @@ def result(view: View, closed: str, request: FailoverRequest, former: str | None
     return Reply(200, f'{past.capitalize()} over to "{leader}" instead of "{request.candidate}"')
 
 
-def came_up(job: JobState) -> bool:
-    """Whether a restart has ended with a server that runs as it is configured."""
-    fell_back = isinstance(job.job, Restart) and job.message not in ("", job.job.name)
-    return job.ok and not fell_back
-
-
 def restarted(job: JobState) -> Reply | None:
     """The answer to a request to restart, once its job has ended."""
     if not job.ended:
         return None
-    if came_up(job):
+    if job.achieved:
         return Reply(200, "restarted successfully")
     return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 

@@ -16,8 +16,8 @@ from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Kill
 from pgctl.ha.types.jobs import Clone, Job, Promote, Rebuild, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import holdups
-from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
+from pgctl.model import holdups, leader_change
+from pgctl.model.events import LEADER_CHANGES, MAX_RECENT_EVENTS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
 from pgctl.primitives.units import Instant
@@ -40,10 +40,12 @@ class OwnEvents(NamedTuple):
 
 
 def observe(view: View) -> OwnEvents:
-    """A new agent continues with the events in its own key. A job that has ended adds its event."""
+    """A new agent continues with the events in its own key. A job or request that has ended adds its event."""
     found, own = view.recall(OwnEvents), view.cluster.member(view.me) if was_read(view) else None
     if own is not None and view.memory.published is None and not found.recent_events:
         found = found._replace(recent_events=own.recent_events)
+    for event in view.ended_requests:
+        found = _add(found, event)
     return found if view.ended is None else _finish(view, view.ended, found)
 
 
@@ -57,11 +59,11 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     """The events with the job that these effects begin, and with what they do at once."""
     events, vacancy = view.recall(OwnEvents), view.recall(Vacancy)
     job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
-    closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest) and effect.reason), None)
-    if closed is not None and was_read(view) and not failover_requests.fulfilled(view):
+    closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
+    if closed is not None and was_read(view) and (reason := _why_unfulfilled(view, closed)):
         asked = closed.request
         unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
-        events = _add(events, unfulfilled._replace(why=closed.reason))
+        events = _add(events, unfulfilled._replace(why=reason))
     if any(isinstance(effect, KillServer) for effect in effects):
         what = "demotion" if view.leads else "stop"
         return _add(events, Event(stamp(view), what, view.me, timeline=view.server.timeline, rule=rule, why=why))
@@ -75,6 +77,18 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
         return _add(events, _of_upgrade(view, taken))
     return events
+
+
+def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None:
+    """Returns why the request was not carried out, or None if the event of a change of leader tells how it ended."""
+    if not failover_requests.fulfilled(view):
+        return closed.reason or None
+    journal = view.cluster.journal
+    due_at = closed.request.scheduled_at
+    if due_at is None or journal.reported.leader != view.me:
+        return None
+    changed_since = any(each.what in LEADER_CHANGES and leader_change.time_of(each) >= due_at for each in journal.events)
+    return None if changed_since else f"{view.me} had become the leader before it was due"
 
 
 def _of_upgrade(view: ReadView, taken: Event) -> Event:
@@ -132,7 +146,9 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
         return events
     if ended.job.event == "demotion" and ended.cut_off is None:
         return events._replace(open_event=None)  # clients noticed nothing
-    event = open_event.event._replace(failed="" if ended.ok else ended.message[:LONGEST], timeline=view.server.timeline)
+    event = open_event.event._replace(
+        failed="" if ended.achieved else ended.message[:LONGEST], timeline=view.server.timeline
+    )
     stopped = ended.job.event in ("stop", "demotion")
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
     refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
@@ -143,9 +159,10 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:
-    """The events with `event` as the newest. A repeated failure changes nothing."""
+    """The events with `event` as the newest. A repeated failure changes nothing, unless it ends another request."""
     last = events.recent_events[-1] if events.recent_events else None
     again = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
-    if again and (event.failed or event.what == "unfulfilled"):
+    ends_request = bool(event.by) and event.what in ("restart", "unfulfilled")
+    if again and not ends_request and (event.failed or event.what == "unfulfilled"):
         return events
     return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])

@@ -12,7 +12,7 @@ from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
 from pgctl.ha.types.memory import Memory, Part
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import LostWal
+from pgctl.model.events import Event, LostWal
 from pgctl.model.failsafe import Promise
 from pgctl.model.member import MemberName, ScheduledRestart, State, Tags
 from pgctl.model.partner import Contact
@@ -78,6 +78,12 @@ class JobState:
     @property
     def owns(self) -> Owns:
         return self.job.owns if self.taken is None else self.taken
+
+    @property
+    def achieved(self) -> bool:
+        """Whether it ended as intended. A restart that fell back to the former settings is `ok`, since the server runs."""
+        fell_back = isinstance(self.job, Restart) and self.message not in ("", self.job.name)
+        return self.ok and not fell_back
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +189,8 @@ class View:
     logical: LogicalResult | None = None
     """What the work on logical slots has found so far."""
     config_request: ConfigRequest | None = None
+    ended_requests: tuple[Event, ...] = ()
+    """The requests that this agent has cancelled, replaced or dropped since the last cycle."""
     forgotten: frozenset[str] = frozenset()
     """Members that an operator has asked this leader to forget: it keeps nothing for them."""
     silent: frozenset[str] = frozenset()

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 
@@ -310,6 +311,24 @@ def test_an_order_that_could_not_be_honoured_is_told_with_its_reason() -> None:
     assert [(event.what, event.target, event.by, event.why) for event in memory.of(OwnEvents).recent_events] == [
         ("unfulfilled", "z", "alice", "z is not a member")
     ]
+
+
+@pytest.mark.parametrize(
+    ("me", "former", "told"), [("a", "b", ["a had become the leader before it was due"]), ("b", "a", [])]
+)
+def test_a_scheduled_switchover_that_a_failover_has_overtaken_is_told(me, former, told) -> None:
+    wanted = FailoverRequest(former, None, datetime.fromtimestamp(AT, UTC))
+    memory = begun(view(me=me, request=wanted), "lead.90", (CloseFailoverRequest(wanted, Revision(1), ""),), "")
+    assert [event.why for event in memory.of(OwnEvents).recent_events] == told
+
+
+def test_each_requested_restart_that_falls_back_is_told_as_a_failure() -> None:
+    seen = replace(view(), member_request=RestartRequest(1, by="alice"))
+    job = JobState(Restart(), seen.now, True, True, "it keeps its settings")
+    for _ in range(2):
+        memory = begun(seen, "lead.80", (StartJob(Restart()),), "")
+        seen = replace(seen, memory=update_memory.update(replace(seen, memory=memory, job=job)))
+    assert [event.failed for event in seen.recall(OwnEvents).recent_events] == [job.message] * 2
 
 
 def test_the_journal_comes_last_of_all_that_a_leader_does() -> None:
