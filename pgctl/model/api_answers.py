@@ -20,12 +20,19 @@ class ApiAnswer(StrEnum):
     CERTIFICATE_REQUIRED = "client certificate required"
     # These are pgctl's own, and the command line of an earlier release relies on them.
     RELOADED = "in effect"
+    RESTART_UNFINISHED = "restart not finished"  # the time that has passed follows it
     FORGOTTEN = "forgotten"
     FILE_REFUSED = "the access file is refused"  # the reason follows it
     ASKS_NO_LOGIN = "this member does not ask who sends an order"  # it is part of a refusal
 
 
-_WITH_REASON = (ApiAnswer.RESTART_FAILED, ApiAnswer.SWITCHOVER_FAILED, ApiAnswer.FAILOVER_FAILED, ApiAnswer.FILE_REFUSED)
+_WITH_REASON = (
+    ApiAnswer.RESTART_UNFINISHED,
+    ApiAnswer.RESTART_FAILED,
+    ApiAnswer.SWITCHOVER_FAILED,
+    ApiAnswer.FAILOVER_FAILED,
+    ApiAnswer.FILE_REFUSED,
+)
 
 
 def recognize(text: str) -> ApiAnswer | None:

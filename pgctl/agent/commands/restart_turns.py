@@ -25,7 +25,7 @@ class Waiting(NamedTuple):
 
     read_at: Instant
     progressed_at: Instant
-    """When `stages` last changed."""
+    """When `stages` last changed, or a member had its turn: its own agent ends a restart that makes no progress."""
     stages: tuple[tuple[str, Stage | None], ...] = ()
     restarted: frozenset[str] = frozenset()
     """The other members that have claimed a turn or have restarted."""
@@ -42,9 +42,10 @@ def observe(restart: ScheduledRestart, view: View, last: Waiting | None) -> Wait
         return seen
     others = [member for member in view.cluster.members if member.name != view.me]
     stages = tuple((member.name, restarts.stage(member)) for member in others)
+    has_progress = stages != seen.stages or any(stage is Stage.RESTARTING for _, stage in stages)
     return seen._replace(
         read_at=view.now,
-        progressed_at=seen.progressed_at if stages == seen.stages else view.now,
+        progressed_at=view.now if has_progress else seen.progressed_at,
         stages=stages,
         restarted=seen.restarted | (restarts.restarting(view.cluster) - {view.me}),
     )

@@ -9,12 +9,13 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import api_answers, holdups, quotes
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, split_hint
+from pgctl.primitives.errors import ExitCode, StoreUnreachable, split_hint
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
@@ -157,16 +158,46 @@ def step(explanation: Mapping[str, object]) -> str | None:
     return str(found["progress"]) if under_way and found.get("progress") else None
 
 
-def restart(context: CommandContext, member: Member, body: Mapping[str, object], timeout: float) -> MemberResult:
+def restart(context: CommandContext, scope: str, member: Member, body: Mapping[str, object], timeout: float) -> MemberResult:
     """Restarts a member's server, and prints each step that takes a while."""
     pending = context.client.begin(request(member, "POST", schema.RESTART, body), budget=context.budget(timeout))
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
         if not context.quiet and (waits := step(explain(context, member)[0])):
             context.print_progress(member.name, waits)
     result = read_answer(answer)
+    if result.answer is ApiAnswer.RESTART_UNFINISHED:
+        result = _follow_restart(context, scope, member) or result._replace(outcome=RequestOutcome.UNKNOWN)
     if result.answer is ApiAnswer.RESTART_FAILED:
         return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result.text)}")
     return result.worded(RequestOutcome.DONE, f"The server on {member.name} was restarted.")
+
+
+def _follow_restart(context: CommandContext, scope: str, member: Member) -> MemberResult | None:
+    """Follows a restart that has outlasted its request. Returns None if no event has its result."""
+
+    def restarts(cluster: Cluster) -> set[Event]:
+        published = cluster.member(member.name)
+        return {event for event in (published.recent_events if published else ()) if event.what == "restart"}
+
+    def judge(_: PeerStatus, explanation: Mapping[str, object]) -> Progress:
+        if not explanation:
+            return RequestOutcome.UNKNOWN, "its agent does not answer"
+        running = job(explanation)
+        return (RequestOutcome.STARTED, step(explanation) or running) if running else (RequestOutcome.DONE, "")
+
+    try:
+        earlier = restarts(context.read_cluster(scope))
+        follow(context, [member], judge)
+        cluster = context.read_until(scope, context.deadline(), lambda now: bool(restarts(now) - earlier))
+    except StoreUnreachable:
+        return None
+    event = min(restarts(cluster) - earlier, key=lambda each: each.at, default=None)
+    if event is None:
+        return None
+    if event.failed:
+        text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
+        return MemberResult(member.name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
+    return MemberResult(member.name, RequestOutcome.DONE, "restarted successfully")
 
 
 def call(

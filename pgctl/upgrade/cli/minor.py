@@ -183,7 +183,7 @@ def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -
         until = Instant(context.clock.now() + longest)
         moved = leader_restart.restart(context, cluster.scope, member, until)
         return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it is not the leader any more")
-    result = member_operations.restart(context, member, {}, longest)
+    result = member_operations.restart(context, cluster.scope, member, {}, longest)
     if result.outcome is not RequestOutcome.DONE:
         return result
     if (missing := _await_all(context, cluster.scope, member)) is not None:

@@ -56,3 +56,12 @@ def test_a_standby_has_at_most_one_turn_before_the_leader_lowers_a_limit():
     members = (member("a", WAITING, second_turn=True), member("b", WAITING), member("z", WAITING))
     pending = cluster(*(each._replace(pending_restart_reason=changes) for each in members))
     assert restarts.scheduled_turns(pending) == ("b", "z", "a", "b")
+
+
+@pytest.mark.parametrize(("stage", "expected"), [(RESTARTING, WAITING), (WAITING, Dropped("its turn did not come for 3 h"))])
+def test_a_long_turn_is_waited_for_and_one_that_never_begins_is_not(stage, expected):
+    restart = planned(stage=WAITING)
+    first = view(cluster=cluster(member("0", stage), member("a", WAITING)))
+    later = replace(first, now=first.now + 3 * 3600)
+    seen = restart_turns.observe(restart, first, None)._replace(read_at=later.now)
+    assert restart_turns.next_stage(restart, later, restart_turns.observe(restart, later, seen), busy=False) == expected

@@ -224,3 +224,15 @@ def test_cron_mails_that_it_replaces_a_scheduled_switchover(prod):
     prod.put("failover", {"leader": "a", "member": "c", "scheduled_at": "2099-01-01T00:00:00+00:00"})
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     assert "replaces the switchover that is scheduled at 2099" in prod.run(*CRON, "--switchover").stderr
+
+
+@pytest.mark.parametrize(("failed", "code", "rest"), [("", 0, ["c", "a"]), ("no memory", 1, [])])
+def test_a_restart_that_outlasts_its_request_is_followed_to_its_event(prod, while_waiting, failed, code, rest):
+    order = record_order(prod)
+    jobs = [None, {"name": "restart", "progress": "checkpoint"}]
+    prod.agent("b").answers["POST", "/restart"] = (503, "restart not finished after 9 seconds; it may still be in progress")
+    prod.agent("b").answers["GET", "/explain"] = lambda _: (200, {"job": jobs.pop() if jobs else None})
+    event = {"at": "2030-01-01T00:00:00+00:00", "what": "restart", "member": "b", "failed": failed}
+    while_waiting(lambda: prod.member("b", pgctl={"deeds": [event]}))
+    result = prod.run("restart", "--force")
+    assert (result.exit_code, order) == (code, rest) and "b: checkpoint" in result.stdout

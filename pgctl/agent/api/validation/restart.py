@@ -12,6 +12,7 @@ from pgctl.agent.api.validation.request import (
     flag,
 )
 from pgctl.model import holdups, restarts
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_seconds
 
@@ -32,7 +33,8 @@ def check(change: ChangeRequest) -> AcceptedCommand:
     timeout = checked.get("timeout")
     start = timeout if isinstance(timeout, float) else settings.primary_start_timeout
     limit = holdups.longest_restart(settings, start)
-    return accepted(change, checked, limit, f"restart not finished after {limit:.0f} seconds; it may still be in progress")
+    late = f"{ApiAnswer.RESTART_UNFINISHED} after {limit:.0f} seconds; it may still be in progress"
+    return accepted(change, checked, limit, late)
 
 
 def _known_filter(name: str) -> bool:

@@ -243,7 +243,7 @@ def _restart(
             member_operations.announce_restart(context, member.name, later)
             turn = replace(options, pending=True, version=None) if member in members[:place] else options
             if options.scheduled_at:
-                result = _schedule(context, member, options, timeout, in_turn=len(members) > 1)
+                result = _schedule(context, cluster.scope, member, options, timeout, in_turn=len(members) > 1)
             else:
                 result = _restart_in_turn(
                     context, cluster.scope, member, turn, timeout, others, last=member.name not in later
@@ -256,7 +256,7 @@ def _restart(
 
 
 def _schedule(
-    context: CommandContext, member: Member, options: RestartOptions, timeout: float, *, in_turn: bool
+    context: CommandContext, scope: str, member: Member, options: RestartOptions, timeout: float, *, in_turn: bool
 ) -> MemberResult:
     """Schedules the restart of one member. With `in_turn` its agent waits for the members that go before it."""
     assert options.scheduled_at is not None
@@ -264,13 +264,15 @@ def _schedule(
         member_operations.call(context, member, "DELETE", schema.RESTART)
     body = request_body(options)
     if in_turn:
-        result = explain_result(member_operations.restart(context, member, body | {"in_turn": True}, timeout), options)
+        result = explain_result(
+            member_operations.restart(context, scope, member, body | {"in_turn": True}, timeout), options
+        )
         if result.status != 400:  # which is the answer to an unknown field
             sentence = (
                 f"The server on {member.name} will restart in its turn, from {times.to_text(options.scheduled_at)} on."
             )
             return result.worded(RequestOutcome.SCHEDULED, sentence)
-    result = explain_result(member_operations.restart(context, member, body, timeout), options)
+    result = explain_result(member_operations.restart(context, scope, member, body, timeout), options)
     if in_turn and result.outcome is RequestOutcome.SCHEDULED:
         context.warn(
             f"{member.name} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
@@ -311,7 +313,7 @@ def _restart_in_turn(
             )
             if moved is not None:
                 return moved
-        result = member_operations.restart(context, member, request_body(options), timeout)
+        result = member_operations.restart(context, scope, member, request_body(options), timeout)
         result = explain_result(result, options)
         if not options.pending or result.answer is not ApiAnswer.BUSY or context.clock.now() >= until:
             return result
