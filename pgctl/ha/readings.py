@@ -6,7 +6,7 @@ from pgctl.ha import early_loss, vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, preferred, serving, switchover, vote
+from pgctl.ha.failover import candidates, crash_recovery, giving_way, preferred, serving, switchover, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -73,7 +73,7 @@ def _peers(view: View) -> AskPeers | None:
 
 def _not_in_sync(view: ReadView) -> frozenset[str]:
     """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited."""
-    if crash_recovery.why_give_way(view) is not None:
+    if giving_way.why_give_way(view) is not None:
         return frozenset()
     return frozenset(name for name, _ in candidates.electorate(view) if not view.cluster.sync.lists(name))
 

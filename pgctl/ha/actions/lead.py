@@ -9,7 +9,7 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.failover import awaited, candidates, catch_up, crash_recovery, failsafe, switchover, takeover
+from pgctl.ha.failover import awaited, candidates, catch_up, failsafe, giving_way, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
@@ -243,7 +243,7 @@ def give_way(view: ReadView) -> Plan:
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     names = () if takeover.outcome(view).candidates else takeover.substitutes(view)
     named = (name_candidates(view, names),) if names else ()
-    return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
+    return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=giving_way.why_give_way(view) or "")
 
 
 def name_candidates(view: ReadView, names: tuple[str, ...]) -> WriteSync:
@@ -274,7 +274,7 @@ def stop_stuck(view: ReadView) -> Plan:
         return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.recall(Progress).hung_since))}")
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan
-    reason = crash_recovery.why_give_way(view) or view.recall(Retries).last_failure
+    reason = giving_way.why_give_way(view) or view.recall(Retries).last_failure
     return replace(plan, memory=view.memory.put(view.recall(Downtime)._replace(giving_way=True)), reason=reason)
 
 
@@ -283,14 +283,14 @@ def end_recovery(view: ReadView) -> Plan:
     assert view.server.postmaster is not None
     cancelled = (CancelJob("another member can take over"),) if view.running is not None else ()
     return Plan(
-        (*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED, reason=crash_recovery.why_give_way(view) or ""
+        (*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED, reason=giving_way.why_give_way(view) or ""
     )
 
 
 def cancel_to_give_way(view: ReadView) -> Plan:
     return replace(
         reconcile.add(reconcile.quiet(view), CancelJob("another member can take over")),
-        reason=crash_recovery.why_give_way(view) or "",
+        reason=giving_way.why_give_way(view) or "",
     )
 
 

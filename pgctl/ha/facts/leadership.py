@@ -10,6 +10,7 @@ from pgctl.ha.failover import (
     catch_up,
     crash_recovery,
     failsafe,
+    giving_way,
     preferred,
     serving,
     switchover,
@@ -290,7 +291,7 @@ def candidate_available(view: ReadView) -> bool:
 def recovery_too_slow(view: ReadView) -> bool:
     another_job_runs = view.busy and view.running is not None and not isinstance(view.running.job, StartPrimary)
     is_recovering = view.server.running and view.server.postmaster is not None
-    return is_recovering and not another_job_runs and crash_recovery.failover_is_better(view)
+    return is_recovering and not another_job_runs and giving_way.failover_is_better(view)
 
 
 def _candidates(view: ReadView) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ A question that no rule asks directly is a plain function. Facts about other sub
 """
 
 from pgctl.ha import superseded
-from pgctl.ha.failover import crash_recovery
+from pgctl.ha.failover import crash_recovery, giving_way
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
@@ -218,7 +218,7 @@ def start_pending(view: View) -> bool:
 @fact("the server does not come up in time, or not for long", "the server has time left to come up", show_start_failures)
 def recovery_failed(view: ReadView) -> bool:
     """`failover.crash_recovery` decides how long a leader waits for its own server."""
-    return crash_recovery.why_give_way(view) is not None
+    return giving_way.why_give_way(view) is not None
 
 
 def starting_too_long(view: ReadView) -> bool:

@@ -20,15 +20,14 @@ begins that again; so it is given up only for a member that could accept writes 
 
 from typing import NamedTuple
 
-from pgctl.ha.failover import takeover
-from pgctl.ha.replication import divergence, own_data, remote_primary
+from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import View
 from pgctl.model import replay
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant
 
 MAX_STARTS = 3
 CRASHES, SPAN = 3, 300.0
@@ -111,17 +110,6 @@ def failover_quicker_in(view: View) -> float | None:
     return 0.0 if to_replay >= MUCH_WAL else max(0.0, BRIEF - view.since(downtime.since))
 
 
-def failover_is_better(view: ReadView) -> bool:
-    """Returns whether a failover is quicker than the crash recovery here, and loses nothing that the recovery would keep."""
-    if failover_quicker_in(view) != 0 or view.cluster.upgrade.open or view.cluster.upgrade.keeper:
-        return False
-    outcome = takeover.outcome(view)
-    winner = next((peer for peer in view.peers or () if peer.name in outcome.candidates[:1]), None)
-    if winner is None or not outcome.lossless:
-        return False
-    return not (winner.hazard or winner.unready_slots or replay.steps(winner.lsn, winner.replayed))
-
-
 def promotion_overdue(view: View) -> bool:
     """Whether this member is the leader, and its server should have been promoted by now, or cannot be."""
     leads_standby = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
@@ -134,22 +122,3 @@ def lets_others_lead(view: View) -> bool:
     """
     since = view.recall(Downtime).gave_up_at
     return since is not None and view.now - since < OTHERS_FIRST
-
-
-def why_give_way(view: ReadView) -> str | None:
-    """Why another member should be the leader, if one can; None while waiting is better."""
-    retries, downtime = view.recall(Retries), view.recall(Downtime)
-    crashes = downtime.crashes
-    if retries.start_failures >= MAX_STARTS:
-        return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
-    if len(crashes) >= CRASHES:
-        return f"it crashed {len(crashes)} times within {show_seconds(view.now - crashes[0])}"
-    if overdue(view):
-        return f"it is not up within {show_seconds(allowance(view))}"
-    if failover_is_better(view):
-        return "it crashed, and a failover is quicker than its recovery"
-    if downtime.giving_way:
-        return "it did not come up in time"
-    if not own_data.overtaken(view):
-        return None
-    return f"it {own_data.assessment(view).evidence}" if own_data.stale(view) else "it lacks WAL of the last primary"

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha import update_memory
 from pgctl.ha.actions import switchover as switchover_actions
-from pgctl.ha.failover import crash_recovery
+from pgctl.ha.failover import crash_recovery, giving_way
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job, StartPrimary, Stop
@@ -55,7 +55,7 @@ def test_a_third_crash_within_minutes_is_one_too_many() -> None:
         life.look(Phase.DOWN)
         view = life.look(Phase.DOWN)
         assert len(view.recall(Downtime).crashes) == count
-        assert str(crash_recovery.why_give_way(view)).startswith("it crashed 3 times") is (count == 3)
+        assert str(giving_way.why_give_way(view)).startswith("it crashed 3 times") is (count == 3)
         life.look(Phase.STARTING, job=StartPrimary())
 
 
@@ -126,8 +126,8 @@ def test_no_time_runs_in_a_pause() -> None:
     life.look(Phase.DOWN, 9000)
     life.look(Phase.DOWN, 9000)
     life.cluster = life.cluster._replace(settings=Settings())
-    assert crash_recovery.why_give_way(life.look(Phase.DOWN)) is None
-    assert crash_recovery.why_give_way(life.look(Phase.DOWN, 300)) is not None
+    assert giving_way.why_give_way(life.look(Phase.DOWN)) is None
+    assert giving_way.why_give_way(life.look(Phase.DOWN, 300)) is not None
 
 
 @pytest.mark.parametrize(("limit", "patience"), [(300, 300), (20, 20), (1, 10), (0, 300)])
