@@ -8,7 +8,7 @@ from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import OPEN, Mode
 from tests.sim.record import ActBegan, Record, WritesBegan
-from tests.sim.record_agents import StatusTaken
+from tests.sim.record_agents import AgentBegan, StatusTaken
 
 NOTICED_WITHIN = 15.0
 """Seconds without a commit, after which the cluster is not healthy."""
@@ -54,7 +54,16 @@ def _losses(record: Record) -> Iterator[tuple[StatusTaken, WritesBegan | None]]:
             due = loss.at + 2 * taken.ttl + PROMOTED_WITHIN
             began = next((each for each in record.events if isinstance(each, WritesBegan) and loss.at < each.at < due), None)
             until = began.at if began else due
-            if until < loss.until and not any(_disturbs(act, loss, until) for act in acts if act is not loss):
+            # The end of a history brings a host back before its act says so.
+            is_back = any(
+                isinstance(each, AgentBegan) and each.member == loss.member and loss.at < each.at < until
+                for each in record.events
+            )
+            if (
+                until < loss.until
+                and not is_back
+                and not any(_disturbs(act, loss, until) for act in acts if act is not loss)
+            ):
                 yield taken, began
 
 
