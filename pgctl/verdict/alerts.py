@@ -320,7 +320,9 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
     if trend is _Trend.WORSE:
         unreported_troubles = lasting_troubles - state.record.findings
         worse_for = now - _since(state.worse_since, now)
-        return bool(unreported_troubles) or worse_for >= RESTLESS_FOR
+        # An alert that is due for a finding must not take the level of a moment, as during a restart.
+        level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < WORSE_FOR / 4
+        return (bool(unreported_troubles) and not level_is_new) or worse_for >= RESTLESS_FOR
     better_for = now - _since(state.better_since, now)
     if verdict.level is Level.HEALTHY or trend is _Trend.FEWER_FINDINGS:
         return better_for >= state.calm_for
