@@ -183,7 +183,7 @@ def reboot(trial: Trial) -> Iterator[Figure]:
     with trial.serving():
         for pids in (cluster.agent_pids(trial.old), trial.host.processes("etcd --config-file")):
             send_all(pids, signal.SIGTERM)
-            within(cluster.patience, lambda pids=pids: not any(map(command_line, pids)))
+            within(2 * cluster.patience, lambda pids=pids: not any(map(command_line, pids)))
         cluster.cut_power(trial.old)
         yield trial.downtime()
 

@@ -41,12 +41,16 @@ FULL = Size(data_mib=2048, dirty_mib=1024, sessions=300, files=20_000, pages_a_s
 
 
 def table_statements(size: Size) -> Sequence[str]:
-    """Returns the SQL that creates the data. Each row has its own page, so that little processor time dirties many."""
+    """Returns the SQL that creates the data. Each row has its own page, so that little processor time dirties many.
+
+    Autovacuum would multiply the load during some measurements, and not during others.
+    """
     return [
         statement
         for name, mib in (("hot", size.dirty_mib), ("cold", size.data_mib - size.dirty_mib))
         for statement in (
-            f"CREATE TABLE {name} (id int PRIMARY KEY, changes int, padding text) WITH (fillfactor = 10)",
+            f"CREATE TABLE {name} (id int PRIMARY KEY, changes int, padding text)"
+            " WITH (fillfactor = 10, autovacuum_enabled = off)",
             f"INSERT INTO {name} SELECT generate_series(1, {mib * PAGES_IN_MIB}), 0, repeat('.', 500)",
             f"VACUUM (FREEZE, ANALYZE) {name}",
         )
