@@ -8,6 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPSConnection
 
+import urllib3
+
 from bench import footprint
 from bench.peer import install
 from bench.peer.cluster import Cluster
@@ -49,13 +51,14 @@ def requests(path: str, cluster: Cluster) -> Iterator[Figure]:
     """Yields how many requests a second the leader answers. Each has a new connection, as a load balancer's checks do."""
     host = cluster.hosts[cluster.primary()]
     context = ssl.create_default_context(cafile=install.layout_of(host.disk).ca_certificate)
+    login = {} if path == "/primary" else urllib3.make_headers(basic_auth=f"reader:{install.PASSWORD}")
     begun = time.monotonic()
 
     def count_answers(_: int) -> int:
         answers = 0
         while time.monotonic() < begun + _REQUESTING:
             with closing(HTTPSConnection(host.address, REST_PORT, timeout=10, context=context)) as connection:
-                connection.request("GET", path)
+                connection.request("GET", path, headers=login)
                 response = connection.getresponse()
                 response.read()
             if response.status != 200:
