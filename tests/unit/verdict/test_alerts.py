@@ -187,3 +187,9 @@ def test_a_delivery_is_repeated_until_it_works():
     assert members.live(1000, STOPPED, refused="abc") == []
     assert [kind for _, kind in members.live(600, STOPPED)] == ["degraded"]
     assert not any(state.failure for state in members.states.values())
+
+
+def test_an_alert_that_becomes_due_does_not_take_the_level_of_a_moment():
+    members = Members()
+    restarting = site.changed(STOPPED, "a", state="restarting")
+    assert members.live(20, STOPPED) + members.live(5, restarting) + members.live(30, STOPPED) == [("a", "degraded")]
