@@ -59,14 +59,16 @@ def read_parameters(instance: Instance) -> Mapping[str, object]:
 
 
 def apart_from_upstream(instance: Instance) -> str:
-    """The files that the agent writes for a start, without the upstream. Raises ServerError."""
+    """The files that the agent writes for a start, without the upstream and the synchronous standbys. Raises ServerError."""
     written = (
         paths.main(instance),
         paths.lines(instance, "hba"),
         paths.lines(instance, "ident"),
         instance.data_dir / "postgresql.auto.conf",
     )
-    return config_text.without_settings("".join(files.read_text(path) or "" for path in written), _UPSTREAM)[0]
+    return config_text.without_settings(
+        "".join(files.read_text(path) or "" for path in written), (*_UPSTREAM, "synchronous_standby_names")
+    )[0]
 
 
 def signals(instance: Instance, *, standby: bool) -> bool:

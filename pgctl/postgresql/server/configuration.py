@@ -136,7 +136,7 @@ class Configuration:
     def look_for_start_fault(self, conf: ServerConfig) -> None:
         """After a reload, checks whether the server could start again: when its files have changed, and until it passes.
 
-        A new upstream does not count as a change, as the server should not be kept busy then.
+        A new upstream or synchronous standby does not count as a change, as the server should not be kept busy then.
         """
         instance = self.instance(conf)
         if (written := config_files.apart_from_upstream(instance)) != self._tried:
