@@ -209,6 +209,10 @@ class Answering:
 
     parse = staticmethod(parse_request)
 
+    def identify(self, requester):
+        yield from ()
+        return requester
+
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[None]:
         yield from ()
 

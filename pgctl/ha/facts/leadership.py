@@ -144,9 +144,10 @@ def preparation_outdated(view: ReadView) -> bool:
     return is_preparing and view.leads and server_facts.primary(view) and (request is None or not request.switchover)
 
 
-@fact("this member is asked to take over, and has much WAL to replay", "no handover waits for the replay here")
+@fact("commits or a switchover wait for the replay here", "neither commits nor a switchover wait for the replay here")
 def replay_awaited(view: ReadView) -> bool:
-    return asked_to_lead(view) and bool(replay.steps(view.server.lsn, view.server.replay_lsn))
+    has_much_to_replay = bool(replay.steps(view.server.lsn, view.server.replay_lsn))
+    return server_facts.commits_need_replay(view) or (asked_to_lead(view) and has_much_to_replay)
 
 
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)

@@ -312,12 +312,8 @@ def replay_blocked(view: View) -> bool:
     return bool(view.server.replay_blockers)
 
 
-@fact(
-    "commits wait in strict mode until this standby streams",
-    "commits do not wait until this standby streams",
-)
 def commits_need_replay(view: ReadView) -> bool:
-    """PostgreSQL connects to a new primary only when it has replayed all WAL that it has."""
+    """Returns whether commits wait in strict mode until this standby streams, which it does only after all its replay."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
     able = [each for each in view.cluster.members if health.is_streaming(each) and sync_eligibility.may_be_synchronous(each)]
     streams = view.server.replication_state == "streaming"

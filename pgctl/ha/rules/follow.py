@@ -44,13 +44,7 @@ FOLLOW = (
     ),
     rule(
         "follow.82",
-        "replay waits for a query, and commits wait for a standby: end the query",
-        [server.replay_blocked, server.commits_need_replay],
-        lead.unblock_replay,
-    ),
-    rule(
-        "follow.83",
-        "replay waits for a query, and a switchover to this member waits for replay: end the query",
+        "replay waits for a query, and commits or a switchover wait for replay: end the query",
         [server.replay_blocked, leadership.replay_awaited],
         lead.unblock_replay,
     ),

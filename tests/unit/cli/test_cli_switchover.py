@@ -319,10 +319,12 @@ def test_a_dry_run_forecasts_a_long_replay(prod: FakeCluster) -> None:
     prod.member("b", lag=OPTIME - at, replay_lsn=OPTIME)
     prod.member("c", lag=OPTIME - at)
     result = prod.run("switchover", "--candidate", "b", "--dry-run")
-    expected = "Writes will pause for 7.9s to 79s, because b must replay 750 MB of WAL first.\n"
+    expected = "b will first replay 750 MB of WAL, while writes continue.\n"
     assert result.exit_code == 0 and expected in result.stdout, result.stdout
-    assert "of WAL to replay first" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
-    assert "of WAL to replay first" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
+    without_waiting = prod.run("failover", "--candidate", "b", "--dry-run").stdout
+    assert "Writes will pause for 7.9s to 79s, because b must replay 750 MB of WAL first.\n" in without_waiting
+    assert "replay" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
+    assert "replay" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
 
 
 def test_a_dry_run_meets_the_objections_of_the_order(prod: FakeCluster) -> None:
