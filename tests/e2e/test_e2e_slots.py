@@ -133,7 +133,10 @@ def test_every_member_keeps_the_log_for_every_other(running: Cluster) -> None:
     running.query(leader, "SELECT pg_switch_wal()")
     at = running.query(leader, "SELECT pg_current_wal_lsn()")[0][0]
     moved = f"SELECT bool_and(restart_lsn >= '{at}') FROM pg_replication_slots WHERE slot_type = 'physical'"
+    running.query(leader, "CHECKPOINT")
+    running.wait_replayed(leader)
     for name in running.replicas():
+        running.query(name, "CHECKPOINT")  # the leader's slot follows only as far as the last restartpoint
         running.wait(
             f"the slots on {name} moved",
             lambda name=name: running.query(name, moved) == [(True,)],
