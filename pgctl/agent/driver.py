@@ -370,7 +370,10 @@ class Driver:
         budget = self._member_budget()
         path = schema.DETAILED if request.current else None
         members_to_ask = tuple((name, url) for name, url in request.members if name not in request.silent)
-        answers = iter(self._services.client.status(members_to_ask, budget=budget, optional=request.optional, path=path))
+        client = self._services.client
+        answers = iter(
+            client.status(members_to_ask, budget=budget, optional=request.optional, grace=request.grace, path=path)
+        )
         return tuple(
             PeerStatus(name, False, problem="its host answers no probe") if name in request.silent else next(answers)
             for name, _ in request.members

@@ -25,6 +25,10 @@ from pgctl.model.server import Phase
 STALLED_FOR = 15.0
 """Seconds without any WAL, after which a standby checks whether its next WAL still exists."""
 
+_FORMER_LEADER_GRACE = 0.1
+"""Without a synchronous standby, the former leader may have the only copy of a commit. If it is alive, its answer must count
+even if it comes after all others, by up to these seconds."""
+
 
 def peers(view: View) -> AskPeers | None:
     """The members to ask for their status. None waits for a host that is silent."""
@@ -46,7 +50,10 @@ def _peers(view: View) -> AskPeers | None:
         heard = last is not None and not health.is_leading(last)
         may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
         unheard = not (heard or may_write)
-        return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
+        if former and unheard:
+            grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
+            return AskPeers(candidates.electorate(view), frozenset({former}), grace=grace)
+        return AskPeers(candidates.electorate(view))
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)

@@ -155,14 +155,15 @@ class MemberClient:
         *,
         budget: Seconds,
         optional: frozenset[str] = frozenset(),
+        grace: float = 0.0,
         path: str | None = None,
     ) -> tuple[PeerStatus, ...]:
         """Status of (name, api_url) pairs, in their order.
 
-        Those in `optional` are not waited for once all others have answered; they then count as unreachable.
+        Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable.
         """
         calls = [ApiCall(name, api_url, "GET", path, is_poll=path == schema.DETAILED_FOR_POLLS) for name, api_url in members]
-        return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional))
+        return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
 
     def listens(self, conn_url: str, patience: Seconds) -> bool:
         """Whether the member's PostgreSQL answers connections. It is sent an SSLRequest; no session is opened."""
@@ -170,7 +171,7 @@ class MemberClient:
         return place is not None and net.responds(*place, _SSL_REQUEST, patience)
 
     def call_all(
-        self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset()
+        self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset(), grace: float = 0.0
     ) -> tuple[CallResult, ...]:
         """Makes all calls at once, and returns their results in order within `budget`. Never raises."""
         deadline = Instant(self._clock.now() + budget)
@@ -178,7 +179,9 @@ class MemberClient:
         needed = [each for call, each in zip(calls, pending, strict=True) if call.name not in optional]
         for each in needed or pending:
             each.answer(Seconds(max(0.0, deadline - self._clock.now())))
-        return tuple(each.answer(Seconds(0)) or _silent(call, budget) for call, each in zip(calls, pending, strict=True))
+        grace_end = min(deadline, self._clock.now() + grace)
+        answers = (each.answer(Seconds(max(0.0, grace_end - self._clock.now()))) for each in pending)
+        return tuple(answer or _silent(call, budget) for call, answer in zip(calls, answers, strict=True))
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""

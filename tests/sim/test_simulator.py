@@ -366,6 +366,18 @@ def test_a_switchover_from_a_leader_that_crashed_waits_for_its_wal() -> None:
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.parametrize("seed", range(55689, 55693))
+def test_a_recovering_former_leader_is_heard_in_whichever_order_the_answers_come(seed) -> None:
+    """It cannot write its member key in time, which therefore does not show that it is back."""
+    acts = (
+        Act(11.561, "lose replies", LEADER, 19.456),
+        Act(15.604, "lose host", LEADER, 10.929),
+        Act(21.005, "power cut", LEADER, 2.817, number=15.0),
+    )
+    outcome = run(seed, Plan(30.0, "", acts))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_primary_whose_watchdog_failed_in_a_pause_stops_after_it() -> None:
     """Its new agent cannot reclaim the lock without the watchdog."""
     acts = (

@@ -93,7 +93,7 @@ class ReadClock(Request[Instant]):
 class AskPeers(Request[tuple[PeerStatus, ...]]):
     """Status of members, all at once, each by its api_url; answers in the order of `members`.
 
-    Members in `optional` are not waited for once all others have answered, so that a dead leader causes no delay.
+    Members in `optional` have only `grace` seconds once all others have answered, so that a dead leader causes little delay.
     `current`: each queries its server for the answer, as the positions of its last cycle will not do.
     Those in `silent` are not asked, and count as unreachable.
     """
@@ -102,6 +102,7 @@ class AskPeers(Request[tuple[PeerStatus, ...]]):
     optional: frozenset[str] = frozenset()
     current: bool = False
     silent: frozenset[str] = frozenset()
+    grace: float = 0.0
 
 
 class FindMissingWal(Request[str]):
