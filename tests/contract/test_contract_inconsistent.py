@@ -88,7 +88,7 @@ def test_a_rewind_that_left_no_pg_control_is_named_as_the_cause(half_rewound: tu
 
 
 def test_obstacles_to_a_rewind_are_not_taken_for_broken_data(tmp_path: Path, pg_bindir: Path) -> None:
-    """A source that ends pg_rewind's session; then defaults of users' choice, and a directory that the group may write."""
+    """A source that refuses a login or a query; then defaults of users' choice, and a directory that the group may write."""
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         beta.clone_of(alpha.bootstrap())
         assert beta.caught_up(alpha)
@@ -96,9 +96,13 @@ def test_obstacles_to_a_rewind_are_not_taken_for_broken_data(tmp_path: Path, pg_
         alpha.sql("CREATE TABLE public.own AS SELECT generate_series(1, 1000)")
         alpha.server.kill()
         conf = alpha.standby_conf(beta)
-        with pytest.raises(NotBegun, match="pg_rewind could not read"):
+        with pytest.raises(NotBegun, match="not permitted to log in"):
             alpha.server.rewind(beta.upstream(), conf, before=lambda: beta.sql("ALTER ROLE rewinder NOLOGIN"))
         beta.sql("ALTER ROLE rewinder LOGIN")
+        privilege = "EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean)"
+        with pytest.raises(NotBegun, match="pg_rewind could not read"):
+            alpha.server.rewind(beta.upstream(), conf, before=lambda: beta.sql(f"REVOKE {privilege} FROM rewinder"))
+        beta.sql(f"GRANT {privilege} TO rewinder")
 
         defaults = {"default_transaction_read_only": "on", "default_transaction_isolation": "serializable"}
         defaults |= {"role": "pg_monitor", "intervalstyle": "iso_8601", "statement_timeout": "1"}
