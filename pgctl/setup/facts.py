@@ -9,6 +9,16 @@ ENTRY_FILES, RETIRED = ("pg_hba.conf", "pg_ident.conf", "postgresql.conf"), ".be
 LOGS = "/var/log/postgresql"
 
 
+class Obstacle(NamedTuple):
+    """A reason why this host cannot be set up, with the `command` that removes it and with `advice` in whole sentences."""
+
+    problem: str
+    command: str = ""
+    advice: str = ""
+    is_usage: bool = False
+    """An option names something that does not exist."""
+
+
 class DebianServer(NamedTuple):
     """A server that Debian's package has created, such as 15/main. It is `used` if it has more than initdb created."""
 

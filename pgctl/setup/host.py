@@ -17,7 +17,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
-from pgctl.setup.steps import Call, File, Generate, Step, psql
+from pgctl.setup.steps import Call, File, Generate, Keep, Step, psql
 
 _UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 _FIRST_OF_USERS = 16384
@@ -166,6 +166,8 @@ class Worker:
             for step in steps:
                 if isinstance(step, File):
                     self._write(step)
+                elif isinstance(step, Keep):
+                    self._keep(step)
                 elif isinstance(step, Generate):
                     self._generate(step)
                 elif isinstance(step, Call):
@@ -177,21 +179,45 @@ class Worker:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
     def _write(self, file: File) -> None:
-        """Replaces the file atomically, so that a power failure leaves the old or the new text.
+        if file.keep and os.path.exists(file.path):
+            return
+        with privileges.as_root() if file.root else nullcontext():
+            for directory in reversed(Path(file.path).parents):
+                if file.root and not directory.exists():
+                    directory.mkdir()
+                    directory.chmod(0o755)  # whatever the umask is
+            self._replace(file.path, file.text.encode(errors="surrogateescape"), file.mode, root=file.root)
+
+    def _keep(self, step: Keep) -> None:
+        original = Path(step.path)
+        with privileges.as_root() if step.root else nullcontext():
+            if not original.exists():
+                return
+            content = original.read_bytes()
+            copy = Path(step.copy)
+            number = 1
+            while copy.exists():
+                if copy.read_bytes() == content:
+                    return
+                number += 1
+                copy = Path(f"{step.copy}.{number}")
+            self._replace(str(copy), content, original.stat().st_mode & 0o777, root=step.root)
+
+    def _replace(self, path: str, content: bytes, mode: int, *, root: bool) -> None:
+        """Replaces the file atomically, so that a power failure leaves the old or the new content.
 
         The new file is created exclusively, so that no link in its place is followed.
         """
-        if file.keep and os.path.exists(file.path):
-            return
-        new = Path(f"{file.path}.new")
+        new = Path(f"{path}.new")
         new.unlink(missing_ok=True)
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as opened:
-            os.fchmod(opened.fileno(), file.mode)
-            self._give(opened.fileno())
-            opened.write(file.text)
+        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
+            os.fchmod(opened.fileno(), mode)
+            if not root:
+                self._give(opened.fileno())
+            opened.write(content)
             opened.flush()
             os.fsync(opened.fileno())
-        new.replace(file.path)
+        new.replace(path)
         with _opened(str(new.parent)) as directory:
             os.fsync(directory)
 

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable
 from typing import NamedTuple
 
-from pgctl.setup.facts import DebianServer
+from pgctl.setup.facts import RETIRED, DebianServer
 
 
 class File(NamedTuple):
@@ -17,6 +17,25 @@ class File(NamedTuple):
     text: str
     mode: int = 0o600
     keep: bool = False
+    root: bool = False
+    """It belongs to root instead, and so do the directories that are made for it."""
+
+
+class Keep(NamedTuple):
+    """Copies a file that pgctl did not write, if it exists, before a later step replaces it.
+
+    An earlier copy is never replaced: if it differs, the new one gets a number.
+    """
+
+    path: str
+    directory: str = ""
+    """Where the copy goes; by default beside the file."""
+    root: bool = False
+
+    @property
+    def copy(self) -> str:
+        directory, _, name = self.path.rpartition("/")
+        return f"{self.directory or directory}/{name}{RETIRED}"
 
 
 class Generate(NamedTuple):
@@ -50,7 +69,7 @@ class Call(NamedTuple):
     run: Callable[[], object]
 
 
-Step = File | Generate | Command | Call
+Step = File | Keep | Generate | Command | Call
 
 
 def systemctl(*words: str) -> Command:
@@ -68,6 +87,8 @@ def show(step: Step) -> str:
         return shlex.join(step.words) + "\n"
     if isinstance(step, Call):
         return f"({step.what})\n"
+    if isinstance(step, Keep):
+        return f"(keep {step.path} as {step.copy})\n"
     if isinstance(step, Generate):
         return f"{', '.join(step.paths)}:\n    ({step.what})\n"
     return f"{step.path}:\n" + "".join(f"    {line}\n" if line else "\n" for line in step.text.splitlines())
