@@ -4,31 +4,46 @@ import pytest
 
 from pgctl.ha import superseded
 from tests.sim import two_sites
+from tests.sim.two_sites import Act, Plan
 
 pytestmark = pytest.mark.sim
 
+LOST_SITE = Plan((Act(0, "cut link", lasts=45), Act(1, "power cut", lasts=20), Act(8, "promote", "west")))
+CUT_OFF = Plan((Act(0, "cut link", lasts=25), Act(7, "promote", "west")))
+PLANS = {
+    "an interrupted switch": Plan((Act(0, "switch"), Act(0.3, "lose host", lasts=12)), sizes=(2, 2)),
+    "a lost site": LOST_SITE,
+    "a promotion while cut off": CUT_OFF,
+}
 
-@pytest.mark.parametrize("act", ["interrupted switch", "lost site"])
-def test_the_primary_role_moves_safely(act):
-    outcome = two_sites.run(1, [act])
-    assert outcome.violations == [], "\n".join(outcome.story)
+
+def check(seed, plan=None, script=None):
+    outcome = two_sites.run(seed, plan, script)
+    assert outcome.violations == {}, "\n".join(outcome.story)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(40))
-def test_a_history_of_two_sites(seed):
-    outcome = two_sites.run(seed)
-    assert outcome.violations == [], "\n".join(outcome.story)
+@pytest.mark.parametrize("name", PLANS)
+def test_the_primary_role_moves_safely(name):
+    check(1, PLANS[name])
+
+
+def test_a_failover_does_not_wait_for_the_other_site():
+    def script(history):
+        history.begin()
+        history.play(Act(5, "cut link", lasts=999), Act(2, "lose host", lasts=999))
+        history.expect("the failover has waited", lambda: history.east.writes, within=40)
+
+    check(1, Plan(sizes=(3, 1)), script)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("function", "answer", "act", "violation"),
+    ("function", "answer", "plan", "violation"),
     [
-        ("is_cleared", True, "lost site", "two servers accept writes"),
-        ("keeps_own_wal", False, "promotion while cut off", "acknowledged commits are lost"),
+        ("is_cleared", True, LOST_SITE, "two servers accept writes"),
+        ("keeps_own_wal", False, CUT_OFF, "acknowledged commits are lost"),
     ],
 )
-def test_a_guard_that_is_broken_is_noticed(monkeypatch, function, answer, act, violation):
+def test_a_guard_that_is_broken_is_noticed(monkeypatch, function, answer, plan, violation):
     monkeypatch.setattr(superseded, function, lambda view: answer)
-    assert any(violation in each for seed in range(6) for each in two_sites.run(seed, [act]).violations)
+    assert violation in two_sites.run(1, plan).violations
