@@ -56,6 +56,23 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         yield Fact(problem, evidence, remedy)
 
 
+def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    """Reports a standby cluster that knows of no primary. If the other site is lost, only this one can say so."""
+    if link.own.accepts_writes or reading.known is None or reading.known.settings.standby_cluster is None:
+        return
+    if readiness.is_broken(link):
+        problem = f"{reading.scope} is a standby cluster, and {pair.partner} is lost or cut off"
+        evidence = link.failure or "no answer in time"
+        remedy = f"find out whether clients still write at {pair.partner}. Only if they do not, run `{_PROMOTE}`"
+    elif link.partner is not None and not link.partner.accepts_writes:
+        problem = f"neither {reading.scope} nor {pair.partner} has a primary that answers"
+        evidence = link.partner.obstacle or f"{link.partner.member} reports this"
+        remedy = f"`pgctl explain` at {reading.scope if pair.is_primary else pair.partner} says why"
+    else:
+        return
+    yield Fact(problem, evidence, remedy, follows=(("pair-waits", ""),))
+
+
 def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
     if not readiness.is_broken(link):
         return
@@ -110,7 +127,7 @@ def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             f"its leader {leader.name} does not stream",
             f"`{reading.command('explain', leader.name)}` says why",
             leader.name,
-            follows=(("pair-waits", ""), ("pair-link", "")),
+            follows=(("pair-waits", ""), ("pair-link", ""), ("primary-cluster", "")),
         )
 
 
@@ -203,7 +220,9 @@ _WARNING = Severity.WARNING
 
 CHECKS = (
     Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _paired(_waiting_for_partner), Impact.PROBLEM,
-          after="store-alarm"),
+          after="store-alarm", is_outage=True),
+    Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _paired(_no_primary_cluster),
+          Impact.PROBLEM, after="standby", is_outage=True),
     Check("pair-link", _ERROR, _LOST_WITH_SITE, _paired(_broken_link), Impact.RISK, after="standby"),
     Check("remote-primary", _ERROR, _LOST_WITH_SITE, stored(_remote_primary), Impact.RISK, after="standby"),
     Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _paired(_standby_cluster), Impact.RISK, after="standby"),

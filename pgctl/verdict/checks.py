@@ -62,6 +62,8 @@ class Check(NamedTuple):
     impact: Impact = Impact.ADVICE
     after: str | None = None
     """For a check of another table: the id of the check in `CHECKS` that it follows. By default it comes last."""
+    is_outage: bool = False
+    """Its finding says why clients cannot write. That makes even a standby cluster with a running leader `down`."""
 
 
 class Extension(NamedTuple):

@@ -12,4 +12,12 @@ def falls_to(me: str, reading: Reading) -> bool:
     """Only while the cluster serves. The leader sends it; for one that runs Patroni, the first member that does not."""
     agents = [each.name for each in reading.answers if own_fields(each)]
     sender = min(agents, key=lambda name: (name != reading.last_leader, name), default=None)
-    return sender == me and judge.judge(reading).level in (Level.HEALTHY, Level.DEGRADED)
+    return sender == me and _serves(reading)
+
+
+def _serves(reading: Reading) -> bool:
+    """The clusters of a pair share the URL, so the standby cluster's requests would hide an outage of the other one."""
+    verdict = judge.judge(reading)
+    if reading.known is not None and reading.known.settings.pair is not None:
+        return verdict.writes.work
+    return verdict.level in (Level.HEALTHY, Level.DEGRADED)

@@ -28,7 +28,7 @@ class Level(StrEnum):
 
     HEALTHY = "healthy"
     DEGRADED = "degraded"  # the cluster serves, and something needs a person
-    DOWN = "down"  # the cluster accepts no writes, or a standby cluster has no leader
+    DOWN = "down"  # neither the cluster nor a partner that it reaches accepts writes, or a standby cluster has no leader
     UNKNOWN = "unknown"  # no answer says whether the cluster accepts writes
 
     @property
@@ -111,6 +111,10 @@ def judge(reading: Reading) -> Verdict:
     )
     if (why_unknown := _why_writes_unknown(reading, draft.writes)) is not None:
         return _as_unknown(draft, why_unknown)
+    outage_checks = {check.id for check in table if check.is_outage}
+    outage = next((finding for finding in problems if finding.check in outage_checks), None)
+    if outage is not None and not draft.writes.work:
+        return draft._replace(level=Level.DOWN, summary=f"No writes: {outage.problem}.")
     level = _level(reading, draft)
     return draft._replace(level=level, summary=_summary(reading, draft, level))
 
@@ -176,8 +180,6 @@ def _level(reading: Reading, draft: Verdict) -> Level:
 
 def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
     """Returns the sentence that follows the level in the headline."""
-    if level is Level.DOWN and (waits := next((each for each in draft.needs_person if each.check == "pair-waits"), None)):
-        return f"No writes: {waits.problem}."
     if level is Level.DOWN:
         return "The standby cluster has no leader." if _is_standby_cluster(reading) else f"No writes: {draft.writes.why}."
     leader = draft.writes.primary or _standby_leader(reading)

@@ -105,6 +105,14 @@ def paired(*, silent_for=0.0, writes=True, streams=True, **record) -> Reading:
     return read(cluster(settings=Settings(pair=pair)), own={"db1": {"pair": write_link(link)}})
 
 
+def without_primary_cluster(silent_for) -> Reading:
+    """The standby cluster of a pair."""
+    settings = read_settings({"standby_cluster": {"host": "198.51.100.1"}})[0]._replace(pair=Pair("id", "prod-dr"))
+    link = Link(Report("id", "prod", "db1"), Report("id", "prod-dr", "dr1", obstacle="prod-dr has no leader"), silent_for)
+    following = site.changed(cluster(settings=settings), "db1", role=Role.STANDBY_LEADER)
+    return read(following, own={"db1": {"pair": write_link(link)}})
+
+
 def without_wal() -> Reading:
     following = cluster(settings=read_settings({"standby_cluster": {"host": "old.example"}})[0])
     return read(site.changed(following, "db1", role=Role.STANDBY_LEADER))
@@ -206,6 +214,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "unlogged": (on("db1", unlogged_tables=["shop.public.carts"]),),
     "scheduled-switchover": (read(cluster(failover_request=FailoverRequest("db1", "db4", NOW + timedelta(days=1)))),),
     "pair-waits": (paired(silent_for=40.0, writes=False),),
+    "primary-cluster": (without_primary_cluster(40.0), without_primary_cluster(0.0)),
     "pair-link": (paired(silent_for=40.0),),
     "pair-names": (paired(members={"db2": Address()}),),
     "pair-proxies": (paired(leader="dr1", proxy=Proxy({"dr1": "198.51.100.1"})),),

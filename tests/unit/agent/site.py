@@ -78,7 +78,7 @@ def answer(member: Member, cluster: Cluster, **own: object) -> dict[str, object]
     backup = {"last_backup": CLOCK.wall() - 7 * 3600} if leads else {}
     return {
         "state": "running",
-        "role": "primary" if leads else "replica",
+        "role": ("standby_leader" if member.role == "standby_leader" else "primary") if leads else "replica",
         "xlog": position,
         "timeline": 3,
         **({} if leads else {"replication_state": "streaming"}),

@@ -8,6 +8,8 @@ from pgctl.model.partner import Lag, Link, Report
 from pgctl.model.settings import Settings, read
 from pgctl.model.values.pair import Address, Pair, Step, Term
 from pgctl.pair import readiness, verdict
+from pgctl.verdict import heartbeat, judge
+from pgctl.verdict.judge import Level
 from tests.unit.agent import site
 from tests.unit.verdict import readings
 
@@ -74,3 +76,38 @@ def test_a_standby_cluster_without_a_partner_reports_that_it_receives_no_wal():
     for state, expected in (("streaming", []), (None, ["remote-primary"])):
         following = site.changed(cluster, "a", role=Role.STANDBY_LEADER, replication_state=state)
         assert checks(readings.read(following)) == expected
+
+
+def at_the_standby_site(link, pair):
+    settings = read({"standby_cluster": {"host": "dr1"}})[0]._replace(pair=pair)
+    cluster = site.changed(readings.healthy(settings=settings), "a", role=Role.STANDBY_LEADER, replication_state="streaming")
+    return readings.read(cluster, own={"a": {"pair": partner.write_link(link)}})
+
+
+FOLLOWING = Link(OWN._replace(accepts_writes=False, streams=True), PARTNER._replace(accepts_writes=True))
+STANDBY = PAIR._replace(term=Term(2))
+
+
+@pytest.mark.parametrize(
+    ("link", "pair", "why"),
+    [
+        (FOLLOWING._replace(silent_for=20.0), STANDBY, "prod-dr is lost or cut off"),
+        (FOLLOWING._replace(silent_for=20.0), STANDBY._replace(step=Step.HANDED_OVER), "has handed over"),
+        (FOLLOWING._replace(partner=PARTNER), STANDBY, "nor prod-dr has a primary"),
+        (FOLLOWING._replace(partner=PARTNER), PAIR._replace(step=Step.TAKING_OVER), "nor prod-dr has a primary"),
+    ],
+)
+def test_a_standby_cluster_is_down_while_it_knows_of_no_primary(link, pair, why):
+    seen = at_the_standby_site(link, pair)
+    judged = judge.judge(seen)
+    assert (judged.level, len(judged.problems)) == (Level.DOWN, 1)
+    assert why in judged.summary
+    assert not heartbeat.falls_to("a", seen)
+
+
+def test_only_the_cluster_that_accepts_writes_sends_the_heartbeat_of_a_pair():
+    following = at_the_standby_site(FOLLOWING, STANDBY)
+    assert judge.judge(following).level is Level.HEALTHY
+    assert not heartbeat.falls_to("a", following)
+    assert heartbeat.falls_to("a", reading(BROKEN))
+    assert heartbeat.falls_to("a", at_the_standby_site(FOLLOWING, None))

@@ -5,7 +5,8 @@ function verdict() {
   const {writes, leader, leads, standby_cluster: follows} = known.overview
   if (known.failures) return unanswered()
   if (follows) {
-    const text = leads ? "Standby cluster: running" : "Standby cluster: no leader"
+    const state = known.overview.verdict.level === "down" ? "no primary to follow" : "running"
+    const text = `Standby cluster: ${leads ? state : "no leader"}`
     const facts = [`It accepts no writes, because it follows another cluster. ${leading()}`, takeover()]
     return {level: leads ? worst() : "bad", text, facts}
   }
