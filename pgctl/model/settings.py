@@ -59,6 +59,7 @@ class Settings(NamedTuple):
     postgresql: Mapping[str, object] = nothing()
     proxy: Proxy | None = None
     pooler_reset: Consent = Consent.ON
+    pooler_refusal: Consent = Consent.ON
     read_port_lag_check: Consent = Consent.ON
     read_port_affinity: Consent = Consent.ON
     witness_sites: Mapping[str, str] = MappingProxyType({})
@@ -275,6 +276,7 @@ TABLE: tuple[Setting, ...] = (
     Setting("ignore_slots", Kind.MATCHERS, "the replication slots that the agents must not drop"),
     Setting("proxy", Kind.PROXY, "the proxies that `pgctl setup --proxy` runs, with their hosts and the virtual address"),
     Setting("pooler_reset", Kind.CONSENT, "let the pooler of `pgctl setup` reset a session after each transaction"),
+    Setting("pooler_refusal", Kind.CONSENT, "let the pooler of `pgctl setup` refuse connections while it has no primary"),
     Setting(
         "read_port_lag_check", Kind.CONSENT, "let the proxies' read port leave out standbys that are delayed or far behind"
     ),

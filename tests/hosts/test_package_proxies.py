@@ -97,12 +97,12 @@ def test_the_reset_and_the_new_read_port_wait_for_consent(hosts):
 def test_a_cluster_that_has_the_reset_keeps_it_and_learns_who_uses_the_pooler(hosts):
     shop = Shop(hosts, "ed2ee920")
     db1 = hosts[1]
-    state = "pgctl show-config; ls -il /etc/pgctl-proxy"
+    state = "pgctl show-config | grep -vx 'pooler_refusal: pending'; ls -il /etc/pgctl-proxy"
     before = db1.run(state)
     for host in hosts:
         shop.install(host)
     assert db1.run(state) == before
     assert shop.resets(hosts[3])
     said = db1.run("pgctl upgrade --force")
-    assert _USERS in said and "changes to the proxies" not in said
+    assert _USERS in said and "pooler_refusal: " in said and "pooler_reset: " not in said
     assert f"@{hosts.address(50)}:5000/" in url_in(db1.run("pgctl setup --yes --database shop"))

@@ -26,6 +26,7 @@ from pgctl.setup import configuration, host, next_host
 from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import access, behaviours, programs, services, standing
 from pgctl.setup.proxy.programs import Program, Site
+from pgctl.setup.proxy.refusal import Refusal
 from pgctl.setup.proxy.takeover import CheckResults, Takeover
 
 _POLL_INTERVAL = Seconds(5.0)
@@ -162,12 +163,17 @@ def _watch_primary(context: CommandContext, may_be_root: threading.Lock) -> None
     """Has its own thread, because the DCS is slowest when a host is lost. Root must not open the owner's socket."""
     takeover = Takeover(programs.MASTER_SOCKET)
     results = CheckResults(programs.WAKE_PORT, context.clock)
+    refusal = Refusal(takeover, lambda: "pooler_refusal" in standing.read_behaviours(), services.control_pooler)
     while True:
-        results.wait()
+        results.wait(1.0 if refusal.lacks_primary else None)
         with may_be_root:
-            done = takeover.poll()
-        if done:
-            context.print_message(done)
+            if done := takeover.poll():
+                context.print_message(done)
+            try:
+                if done := refusal.poll(context.clock.now()):
+                    context.print_message(done)
+            except PgctlError as error:
+                context.warn(error.with_hint)
 
 
 def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:

@@ -36,6 +36,13 @@ ALL = (
         "error, so move it to port 5000 first. A short transaction will take about twice the processor time.",
     ),
     Behaviour(
+        "pooler_refusal",
+        PGBOUNCER,
+        programs.REFUSAL,
+        "A pooler that has reached no primary for 20 s will end its sessions and refuse connections, so that clients try "
+        "the next host of their connection string.",
+    ),
+    Behaviour(
         "read_port_lag_check",
         HAPROXY,
         "lag_time=",

@@ -271,7 +271,7 @@ frontend health
     {bind(HEALTH_PORT)}
     timeout client 5s
     monitor-uri /health
-{_POOLER_CHECK if proxy.pooler else ""}"""
+{_pooler_check(site) if proxy.pooler else ""}"""
 
 
 _HELD = 20
@@ -325,8 +325,12 @@ _TO_PRIMARY = f"""\
 _NOBODY = f"server _nobody 127.0.0.50:{MEMBER_PORT} backup"
 """Nothing listens there, so a client that is sent to it tries again after a pause. No member has such a name."""
 
-_POOLER_CHECK = f"""\
-    monitor fail if {{ nbsrv(pgbouncer) eq 0 }}
+
+def _pooler_check(site: Site) -> str:
+    """A pooler that is stopped for lack of a primary must not cost the readers the virtual address."""
+    has_primary = " { nbsrv(is_primary) gt 0 }" if site.settings.pooler_refusal is Consent.ON else ""
+    return f"""\
+    monitor fail if {{ nbsrv(pgbouncer) eq 0 }}{has_primary}
 
 backend pgbouncer
     # It declines a GSSENCRequest, without a login.
@@ -336,6 +340,7 @@ backend pgbouncer
     tcp-check expect string N
     server pgbouncer 127.0.0.1:{POOLER_PORT} check inter 500ms fastinter 200ms rise 1 fall 2
 """
+
 
 _AUTH_QUERY = (
     "SELECT rolname, rolpassword FROM pg_catalog.pg_authid WHERE rolname OPERATOR(pg_catalog.=) $1 AND rolcanlogin "
@@ -350,6 +355,8 @@ server_reset_query = DISCARD ALL
 server_reset_query_always = 1
 """
 
+REFUSAL = "# pgctl-proxy.service stops this pooler while it reaches no primary.\n"
+
 _LOCAL = """\
 # Your own settings for this host's PgBouncer. After a change: systemctl reload pgctl-pgbouncer
 # They continue the section [pgbouncer]. Do not name it again: that would reset all its settings.
@@ -360,8 +367,9 @@ max_client_conn = 2000
 
 def _pgbouncer(site: Site, layout: Layout) -> str:
     reset = _RESET if site.settings.pooler_reset is Consent.ON else ""
+    refusal = REFUSAL if site.settings.pooler_refusal is Consent.ON else ""
     return f"""\
-{_HEAD}[databases]
+{_HEAD}{refusal}[databases]
 * = host={_SOCKETS} port={WRITE_PORT}
 
 [pgbouncer]

@@ -149,6 +149,11 @@ def enable_follower() -> None:
     _as_root([systemctl("enable", FOLLOWER)])
 
 
+def control_pooler(verb: str) -> None:
+    """Has systemd start or stop PgBouncer, and does not wait for that. Any thread may call it. Raises PgctlError."""
+    host.run(("systemctl", verb, "--no-block", PGBOUNCER.unit), timeout=10, root=True)
+
+
 def certify(proxy: Proxy, name: str, layout: Layout, now: Wall) -> str:
     """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster."""
     return renewal.cover(layout, name, (*proxy.entries, *proxy.names), now)

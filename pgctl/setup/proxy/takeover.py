@@ -78,12 +78,12 @@ class CheckResults:
         self._clock = clock
         self._socket: socket.socket | None = None
 
-    def wait(self) -> None:
-        """Returns when a check may have a new result."""
+    def wait(self, at_most: float | None = None) -> None:
+        """Returns when a check may have a new result, or after that many seconds."""
         if self._socket is None:
             self._listen()
             return
-        self._socket.settimeout(_UNWOKEN)
+        self._socket.settimeout(at_most or _UNWOKEN)
         with suppress(TimeoutError, BlockingIOError):
             self._socket.recv(1)
             self._socket.setblocking(False)
@@ -140,6 +140,13 @@ class Takeover:
             return re.findall(r"(?m)^(\d+)\s+worker\b", self._ask("show proc"))
         except OSError:
             return []
+
+    def sessions(self) -> str:
+        """Returns the answers of all workers to `show sess`, or nothing if one of them gives none."""
+        try:
+            return "".join(self._ask(f"@!{worker} show sess") for worker in self.workers())
+        except OSError:
+            return ""
 
     def _drop_others(self, servers: Sequence[Server], primary: str) -> str | None:
         """A member that is marked down returns with its first check that succeeds."""

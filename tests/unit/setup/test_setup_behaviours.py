@@ -16,7 +16,7 @@ from pgctl.setup.proxy.standing import Standing
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.setup.test_setup_proxy import SITE, THREE
 
-PENDING = {"pooler_reset": "pending", "read_port_lag_check": "pending", "read_port_affinity": "pending"}
+PENDING = dict.fromkeys(("pooler_reset", "pooler_refusal", "read_port_lag_check", "read_port_affinity"), "pending")
 
 
 def released(commit):
@@ -49,7 +49,7 @@ def test_a_setting_that_is_lost_or_misspelt_is_no_consent(name, value):
 
 
 def test_a_decision_stands_and_a_new_host_has_nothing_to_preserve():
-    decided = {"pooler_reset": True, "read_port_lag_check": "off", "read_port_affinity": "ON"}
+    decided = {"pooler_reset": True, "pooler_refusal": False, "read_port_lag_check": "off", "read_port_affinity": "ON"}
     assert behaviours.to_preserve(decided, released("75429110")) == {}
     assert behaviours.to_preserve({}, dict.fromkeys(programs.ALL)) == {}
 

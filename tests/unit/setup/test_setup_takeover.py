@@ -20,6 +20,7 @@ from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.clock import SystemClock
 from pgctl.setup import ca, host
 from pgctl.setup.proxy import programs, takeover
+from pgctl.setup.proxy.refusal import REFUSE_AFTER, Refusal
 from pgctl.setup.proxy.takeover import CheckResults, Server, Takeover
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.contract.services import free_ports
@@ -201,6 +202,46 @@ def test_without_a_primary_a_new_client_is_held_until_an_agent_reports_one(tmp_p
         proxy.await_held_checks("a")
         proxy.agents["a"].lead()
         assert stack.enter_context(proxy.server.accept()[0]).recv(5) == b"hello"
+
+
+@needs_haproxy
+def test_only_a_pooler_that_waits_in_vain_is_stopped_and_a_primary_starts_it(tmp_path_factory):
+    with ExitStack() as stack:
+        place = tmp_path_factory.mktemp("held")
+        proxy = Host(stack, place)
+
+        def connect_as_pooler():
+            retries = proxy.retries("waiting")
+            pooler = stack.enter_context(socket.socket(socket.AF_UNIX))
+            pooler.connect(str(place / ".s.PGSQL.5000"))
+            until(lambda: proxy.retries("waiting") > retries)
+
+        def verbs_within(seconds, is_wanted=True):
+            verbs = []
+            refusal = Refusal(proxy.takeover, lambda: is_wanted, verbs.append)
+            refusal.poll(0)
+            refusal.poll(seconds)
+            return verbs, refusal
+
+        assert verbs_within(1000)[0] == [], "a paused pooler asks for no server"
+        connect_as_pooler()
+        assert verbs_within(REFUSE_AFTER - 1)[0] == []
+        assert verbs_within(REFUSE_AFTER, is_wanted=False)[0] == []
+        verbs, refusal = verbs_within(REFUSE_AFTER)
+        assert verbs == ["stop"]
+
+        proxy.await_held_checks("a")
+        proxy.agents["a"].lead()
+        stack.enter_context(proxy.server.accept()[0])
+        refusal.poll(1000)
+        refusal.poll(2000)
+        assert verbs == ["stop", "start"]
+
+        proxy.await_held_checks("a")
+        proxy.follow("a")
+        until(lambda: proxy.getting_clients() == [False, False])
+        connect_as_pooler()
+        assert verbs_within(1000)[0] == [], "its first connection still works"
 
 
 @needs_haproxy

@@ -1,0 +1,61 @@
+"""Stops this host's PgBouncer while it reaches no primary, so that its clients try the next host of their string.
+
+PgBouncer would accept them and fail their login. libpq takes that error as final, although another host, or another site,
+may reach the primary. As in `takeover`, the evidence is HAProxy's own, and no DCS is needed.
+
+A pooler that is paused for a switchover or an upgrade asks for no server, so it keeps its clients however long that takes.
+"""
+
+import re
+from collections.abc import Callable
+
+from pgctl.setup.proxy.takeover import Takeover
+
+REFUSE_AFTER = 20.0
+"""Seconds without a primary. A failover is over sooner, and PgBouncer begins to fail logins after 30 s."""
+
+
+def is_starved(sessions: str) -> bool:
+    """Returns whether the answer to `show sess` has a pooler that waits for a server, and is connected to none.
+
+    A server whose agent has ended fails its checks, but still serves the pooler's established (state 8) connections.
+    """
+    return " fe=pooler " in sessions and not re.search(r" be=pooled .* scb=\[8,", sessions)
+
+
+class Refusal:
+    """`is_wanted` says whether the cluster has this behaviour. `control` starts or stops PgBouncer, by that verb."""
+
+    def __init__(self, haproxy: Takeover, is_wanted: Callable[[], bool], control: Callable[[str], None]) -> None:
+        self._haproxy = haproxy
+        self._is_wanted = is_wanted
+        self._control = control
+        self._lost_at: float | None = None
+        self._has_stopped = False
+
+    @property
+    def lacks_primary(self) -> bool:
+        return self._lost_at is not None
+
+    def poll(self, now: float) -> str | None:
+        """Returns what was done, if anything. Raises PgctlError, and the next poll tries again."""
+        servers = self._haproxy.servers()
+        if not servers:
+            return None
+        if any(server.is_primary and server.gets_clients for server in servers):
+            return self._accept()
+        if self._lost_at is None:
+            self._lost_at = now
+        if now - self._lost_at < REFUSE_AFTER or not self._is_wanted() or not is_starved(self._haproxy.sessions()):
+            return None
+        self._has_stopped = True
+        self._control("stop")
+        return "this host reaches no primary, so its pooler is stopped until there is one"
+
+    def _accept(self) -> str | None:
+        self._lost_at = None
+        if not self._has_stopped:
+            return None
+        self._control("start")
+        self._has_stopped = False
+        return "this host reaches a primary again, so its pooler is started"
