@@ -127,10 +127,13 @@ class Inspector:
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:
         """A failure counts from its second time under one primary, so that a switchover or a reload is none."""
         last, self._probed = self._probed, ProxyProbe()
-        proxy = cluster.settings.proxy if cluster and not cluster.settings.standby_cluster else None
+        proxy = cluster.settings.proxy if cluster else None
         if cluster is None or proxy is None or not health.is_leading(cluster.leader_member):
             return None
-        self._probed = now = probe(proxy, cluster.leader_name or "")
+        leader = cluster.leader_name or ""
+        # The ports for writes of a standby cluster need not lead anywhere.
+        now = ProxyProbe(leader, unreached=_unreached(proxy)) if cluster.settings.standby_cluster else probe(proxy, leader)
+        self._probed = now
         if last.leader != now.leader:
             return None
         twice = (tuple(each for each in new if each in old) for new, old in zip(now[1:], last[1:], strict=True))
@@ -145,8 +148,11 @@ def probe(
     def dead(port: int) -> tuple[str, ...]:
         return tuple(each for each in proxy.entries if not net.responds(each, port, _GSSENC_REQUEST, _WITHIN))
 
-    unreached = tuple(name for name, at in proxy.hosts.items() if not net.accepts(at, member_port, _WITHIN))
-    return ProxyProbe(leader, dead(write_port), unreached, dead(pooler_port) if proxy.pooler else ())
+    return ProxyProbe(leader, dead(write_port), _unreached(proxy, member_port), dead(pooler_port) if proxy.pooler else ())
+
+
+def _unreached(proxy: Proxy, member_port: int = MEMBER_PORT) -> tuple[str, ...]:
+    return tuple(name for name, at in proxy.hosts.items() if not net.accepts(at, member_port, _WITHIN))
 
 
 def _holds_address(cluster: Cluster | None) -> bool:

@@ -131,7 +131,7 @@ class Agent:
     def _ask_member(self, name: str) -> PeerStatus:
         """Returns another member's status, with its present WAL positions."""
         cluster = self.services.published_state.last_view.last_read
-        member = cluster.member(name) if cluster is not None else None
+        member = cluster.member_of_pair(name) if cluster is not None else None
         if member is None or not member.api_url:
             return PeerStatus(name, False, problem="it has no key in the DCS")
         return self.services.client.status([(name, member.api_url)], budget=Seconds(2.0), path=schema.DETAILED)[0]

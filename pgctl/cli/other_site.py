@@ -12,16 +12,24 @@ class Roles(Protocol):
     """Moves the primary role within a pair of clusters."""
 
     def switch(
-        self, context: CommandContext, cluster: Cluster, target: str, *, dry_run: bool, wait: bool, force: bool
+        self,
+        context: CommandContext,
+        cluster: Cluster,
+        target: str,
+        *,
+        allow_hazard: bool,
+        dry_run: bool,
+        wait: bool,
+        force: bool,
     ) -> ExitCode: ...
 
-    def promote(self, context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode: ...
+    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode: ...
 
 
 class Remote(Protocol):
     """Precedes and follows the promotion of a standby cluster whose remote primary is no partner."""
 
-    def check(self, context: CommandContext, cluster: Cluster) -> str | None: ...
+    def check(self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None: ...
 
     def finish(self, context: CommandContext, cluster: Cluster) -> None: ...
 

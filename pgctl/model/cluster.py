@@ -78,6 +78,14 @@ class Cluster(NamedTuple):
         """The member called `name`, or None."""
         return next((member for member in self.members if member.name == name), None)
 
+    def member_of_pair(self, name: str) -> Member | None:
+        """Returns that member of this cluster or of its partner. Of the partner's only the addresses are known."""
+        address = self.settings.pair.members.get(name) if self.settings.pair else None
+        of_partner = (
+            None if address is None else Member(MemberName(name), api_url=address.api_url, conn_url=address.conn_url)
+        )
+        return self.member(name) or of_partner
+
     @property
     def leader_name(self) -> MemberName | None:
         return self.leader.name if self.leader else None

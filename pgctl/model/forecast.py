@@ -82,10 +82,7 @@ def of_switchover(
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
     if request.switchover:
         lost = (*_slots_at_risk(cluster, request, statuses), *hazards.losses(statuses.get(cluster.leader_name or "")))
-        loss = "No data will be lost, because the new leader receives all WAL before it is promoted."
-        if lost:
-            loss = f"The new leader receives all WAL, but {' and '.join(lost)} will be lost."
-        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
     candidate = request.candidate or ""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
@@ -103,6 +100,13 @@ def of_switchover(
     if behind:
         loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
     return Forecast(action, steps, _refused_already(candidate), loss)
+
+
+def loss_with_all_wal(lost: Sequence[str]) -> str:
+    """Returns the sentence on what a planned change of primary loses. `lost` names what the WAL does not carry."""
+    if lost:
+        return f"The new leader receives all WAL, but {' and '.join(lost)} will be lost."
+    return "No data will be lost, because the new leader receives all WAL before it is promoted."
 
 
 def _refused_already(candidate: str) -> WritesWait:

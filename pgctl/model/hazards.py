@@ -1,23 +1,26 @@
 """Why a standby that has all WAL would still be a bad primary. Pure.
 
 Each standby compares itself with the leader and publishes its hazard, so that an election knows it when the leader is gone.
+The leader of a standby cluster is compared with its remote primary by the same functions (`pair.readiness`).
 """
 
 from enum import StrEnum
 
-from pgctl.model import inspection, trials
+from pgctl.model import health, inspection, sync_eligibility, trials
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import SyncMode
 
 
 class Hazard(StrEnum):
-    """The values are published, and are the ids of the checks that report them."""
+    """The values are published, and most are the ids of the checks that report them."""
 
     PROXY = "proxy"
     COLLATION = "collation"
     DATABASE = "database"
     LIBRARY = "library"
     REPLICATION = "replication-login"
+    NO_SYNCHRONOUS_STANDBY = "no-synchronous-standby"
 
 
 _TEXTS: dict[str, str] = {
@@ -26,6 +29,7 @@ _TEXTS: dict[str, str] = {
     Hazard.DATABASE: "cannot use a database that the primary can",
     Hazard.LIBRARY: "lacks a library that the primary has",
     Hazard.REPLICATION: "accepts no replication connection, so no standby could follow it",
+    Hazard.NO_SYNCHRONOUS_STANDBY: "has no standby that can be synchronous, so synchronous_mode_strict would block commits",
 }
 
 
@@ -43,6 +47,16 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
     if trials.refused_replication(member, leader):
         return Hazard.REPLICATION
     return Hazard.COLLATION if other_collation(member, leader) else None
+
+
+def of_standby_cluster(cluster: Cluster) -> Hazard | None:
+    """Returns the hazard that only the leader of a standby cluster can have: the former primary will not confirm commits."""
+    settings = cluster.settings
+    is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
+    standbys = (each for each in cluster.members if each.name != cluster.leader_name and health.is_streaming(each))
+    if settings.standby_cluster is None or not is_strict or any(map(sync_eligibility.may_be_synchronous, standbys)):
+        return None
+    return Hazard.NO_SYNCHRONOUS_STANDBY
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:

@@ -59,6 +59,12 @@ class Report(NamedTuple):
     """The hashes of the keys of its first and its second backup repository."""
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
+    findings: Mapping[str, object] | None = None
+    """What its trials have found, with the fields of its status (`model.inspection`)."""
+    hazard: str = ""
+    """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
+    logical_slots: tuple[str, ...] = ()
+    """Those of its server. They do not move to the other site."""
 
     @property
     def leads(self) -> bool:
@@ -112,6 +118,7 @@ def read_report(value: object) -> Report | None:
         cleared_ago=json_values.seconds(document.get("cleared_ago")),
         lag=None if lag is None else json_values.record(Lag, lag),
         settings=json_values.mapping(document.get("settings")),
+        findings=json_values.mapping(document.get("findings")),
     )
 
 

@@ -4,10 +4,12 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model import health, partner
+from pgctl.model import hazards, health, partner
 from pgctl.model.cluster import Cluster
-from pgctl.model.partner import Lag, Link
+from pgctl.model.hazards import Hazard
+from pgctl.model.partner import Lag, Link, Report
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair
 from pgctl.primitives.units import show_seconds
@@ -32,6 +34,10 @@ class Examination(NamedTuple):
 
     remote: str = Remote.UNKNOWN
     has_all_wal: bool = False
+    hazard: str = ""
+    """Why the standby leader would be a bad primary, to follow its name in a sentence."""
+    losses: tuple[str, ...] = ()
+    """What its promotion loses even with all WAL."""
 
 
 def link_in(answers: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Link | None:
@@ -53,7 +59,7 @@ def lag_of(link: Link) -> Lag | None:
     return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag
 
 
-def switch_obstacle(pair: Pair, link: Link | None) -> str | None:
+def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False) -> str | None:
     """Returns why a planned switch would be refused now, or None."""
     if link is None or link.partner is None or is_broken(link):
         return f"{pair.partner} does not answer"
@@ -66,7 +72,47 @@ def switch_obstacle(pair: Pair, link: Link | None) -> str | None:
     lag = lag_of(link)
     if lag is None:
         return "the lag of the standby cluster is not known yet"
-    return f"the standby cluster is {show_seconds(lag.seconds)} behind" if lag.seconds > MOST_LAG else None
+    if lag.seconds > MOST_LAG:
+        return f"the standby cluster is {show_seconds(lag.seconds)} behind"
+    return None if allow_hazard else hazard(pair, link)
+
+
+def hazard(pair: Pair, link: Link) -> str | None:
+    """Returns why the standby cluster's leader would be a bad primary, by the checks of a switchover inside a cluster."""
+    primary, standby = (link.own, link.partner) if pair.is_primary else (link.partner, link.own)
+    if standby is None:
+        return None
+    if primary is not None and primary.proxy.hosts and not standby.proxy.hosts:
+        return f"{standby.member} {hazards.describe(Hazard.PROXY)}"
+    site = Cluster(standby.cluster, settings=Settings(proxy=standby.proxy))
+    text = hazards.of_promotion(site, _as_status(standby), None if primary is None else _as_status(primary))
+    return text and f"{standby.member} {text}"
+
+
+def losses(primary: Report) -> tuple[str, ...]:
+    """Returns what a planned switch away from this primary loses."""
+    slots = (f"the logical slots ({', '.join(primary.logical_slots)})",) if primary.logical_slots else ()
+    return (*slots, *hazards.losses(_as_status(primary)))
+
+
+def _as_status(report: Report) -> PeerStatus:
+    return PeerStatus(report.member, True, hazard=report.hazard, body={"pgctl": report.findings})
+
+
+def leader_urls(link: Link) -> list[tuple[str, str]]:
+    """Returns the name and the API of the member that speaks for each cluster."""
+    reports = filter(None, (link.own, link.partner))
+    return [(report.member, report.members[report.member].api_url) for report in reports if report.member in report.members]
+
+
+def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:
+    """Returns the link with the findings in these answers, because those in a report may be a minute old."""
+    findings = {answer.name: json_values.mapping(answer.body.get("pgctl")) for answer in answers}
+
+    def renewed(report: Report) -> Report:
+        return report._replace(findings=findings.get(report.member) or report.findings)
+
+    return link._replace(own=renewed(link.own), partner=None if link.partner is None else renewed(link.partner))
 
 
 def common_names(ours: Iterable[str], theirs: Iterable[str]) -> list[str]:

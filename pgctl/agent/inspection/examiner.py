@@ -7,6 +7,7 @@ from pgctl.agent.inspection.log_watch import LogWatch
 from pgctl.agent.inspection.soundness import Soundness
 from pgctl.agent.inspection.trial_runner import TrialRunner
 from pgctl.agent.shared.services import SharedServices
+from pgctl.ha import superseded
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
@@ -156,4 +157,14 @@ def _possible_upstreams(view: View, cluster: Cluster) -> list[Member]:
     if cluster.upgrade.apart(view.me) or view.server.restored_to:
         return []
     others = (member for member in cluster.members if member.name != view.me)
-    return [member for member in others if member.name == cluster.leader_name or not member.tags.nofailover]
+    members = [member for member in others if member.name == cluster.leader_name or not member.tags.nofailover]
+    return members + _leader_of_standby_cluster(view, cluster)
+
+
+def _leader_of_standby_cluster(view: View, cluster: Cluster) -> list[Member]:
+    """Returns the member of the partner that this primary would follow after a switch, while that answers and streams."""
+    contact = superseded.contact(view)
+    if view.server.phase is not Phase.PRIMARY or contact.report is None or contact.failure or not contact.report.streams:
+        return []
+    leader = cluster.member_of_pair(contact.report.leader)
+    return [] if leader is None else [leader._replace(state=State.RUNNING)]

@@ -45,7 +45,9 @@ def _warm(
         return
     timeout = Seconds(min(cluster.settings.prewarm_timeout, LONGEST))
     deadline = services.clock.now() + timeout
-    urls = {member.name: member.api_url for member in cluster.members if member.name in candidates and member.api_url}
+    urls = {
+        member.name: member.api_url for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url
+    }
     regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if urls else []
     left = Seconds(deadline - services.clock.now())
     if not regions or left <= 0:

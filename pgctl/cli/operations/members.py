@@ -96,10 +96,14 @@ def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = No
 
 def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
     """Does what `ask_cluster` does, after each member has tried again what a change of primary needs."""
-    budget = context.budget(_TRIALS_TIMEOUT)
     urls = [(str(member.name), member.api_url) for member in cluster.members if member.api_url]
-    answers = context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
-    return {status.name: status for status in answers}
+    return {status.name: status for status in try_members(context, urls)}
+
+
+def try_members(context: CommandContext, urls: Sequence[tuple[str, str]]) -> tuple[PeerStatus, ...]:
+    """Has the members with these names and APIs repeat their trials, and returns their answers."""
+    budget = context.budget(_TRIALS_TIMEOUT)
+    return context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
 
 
 def causes(context: CommandContext, members: Sequence[Member]) -> str:

@@ -139,9 +139,12 @@ def switchover_failed(view: ReadView) -> bool:
 @fact("a switchover is being prepared that is no longer requested", "no outdated switchover is being prepared")
 def preparation_outdated(view: ReadView) -> bool:
     job = view.running.job if view.running is not None else None
-    is_preparing = isinstance(job, Stop) and job.optional and not job.to_partner and not view.busy
+    if not isinstance(job, Stop) or not job.optional or view.busy or not view.leads or not server_facts.primary(view):
+        return False
+    if job.to_partner:
+        return view.settings.pair is None or not view.settings.pair.stopping
     request = view.cluster.failover_request
-    return is_preparing and view.leads and server_facts.primary(view) and (request is None or not request.switchover)
+    return request is None or not request.switchover
 
 
 @fact("commits or a switchover wait for the replay here", "neither commits nor a switchover wait for the replay here")

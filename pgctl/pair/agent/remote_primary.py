@@ -6,8 +6,12 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.ha.replication import remote_primary
+from pgctl.model import hazards, inspection
 from pgctl.model import lsn as lsns
+from pgctl.model.cluster import Cluster
+from pgctl.model.inspection import Inspection
 from pgctl.model.lsn import Lsn
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
 from pgctl.pair.readiness import Examination, Remote
@@ -22,15 +26,23 @@ _CONNECT_WITHIN = 2.0
 _WITHIN = 10.0
 _CHECKPOINT_LENGTHS = (160, 168, 176)
 """Bytes from the beginning of a checkpoint record, or of its segment, to its end. It depends on the version."""
+_RECORDED_COLLATIONS = """
+SELECT coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate), datcollversion
+FROM pg_database d WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)"""
+_RECORDED_COLLATIONS_BEFORE_15 = """
+SELECT datcollate::text, collversion FROM pg_database JOIN pg_collation c
+ON collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', ''))
+WHERE collversion <> pg_collation_actual_version(c.oid)"""
 
 
 def examine(runner: LongCommands, _command: Command) -> Document:
-    """Answers whether the remote primary has stopped, and whether all its WAL is here. Changes nothing."""
+    """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
     view = runner.services.published_state.last_view
     upstream = remote_primary.upstream(view)
-    if upstream is None or view.server.phase is not Phase.STANDBY:
+    if upstream is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
         return Examination()._asdict()
     instance = runner.server.configured()
+    hazard, losses = _harm_of_promotion(runner, view.last_read)
     hosts = [_ask(instance, Upstream(upstream.name, host.strip(), upstream.port)) for host in upstream.host.split(",")]
     states = {state for state, _ in hosts}
     remote = next(state for state in (Remote.WRITABLE, Remote.STANDBY, Remote.UNKNOWN, Remote.STOPPED) if state in states)
@@ -39,7 +51,32 @@ def examine(runner: LongCommands, _command: Command) -> Document:
     has_most = replayed >= max(positions.lsn or 0, *(position for _, position in hosts))
     timeline = positions.timeline or view.server.timeline or 1
     has_all_wal = remote is not Remote.WRITABLE and has_most and _ends_with_shutdown(instance, timeline, replayed)
-    return Examination(remote, has_all_wal)._asdict()
+    return Examination(remote, has_all_wal, hazard or "", losses)._asdict()
+
+
+def _harm_of_promotion(runner: LongCommands, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
+    """Returns this member's hazard, and what its promotion loses.
+
+    The remote primary has no agent to ask, so it is taken to have all that its catalogs name, in the recorded versions.
+    """
+    published = runner.services.published_state
+    published.repeat_trials()
+    findings = {"pgctl": inspection.to_mapping(published.inspection)}
+    own = PeerStatus(runner.services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", body=findings)
+    try:
+        recorded = Inspection(collations=_recorded_collations(runner.server.configured()), failures=())
+    except ServerError as error:
+        return f"could not read its catalogs ({error.message})", hazards.losses(own)
+    remote = PeerStatus(remote_primary.NAME, True, body={"pgctl": inspection.to_mapping(recorded)})
+    return hazards.of_promotion(cluster, own, remote), hazards.losses(own)
+
+
+def _recorded_collations(instance: Instance) -> dict[str, str]:
+    """Returns locale → the version with which a database was made, where this host has another. Raises ServerError."""
+    deadline = instance.after(_WITHIN)
+    with connection.local(instance, "inspection", deadline) as conn:
+        query = _RECORDED_COLLATIONS if conn.server_version >= 150000 else _RECORDED_COLLATIONS_BEFORE_15
+        return {str(locale): str(version) for locale, version in conn.rows(query, None, deadline)}
 
 
 def _ask(instance: Instance, server: Upstream) -> tuple[Remote, Lsn]:

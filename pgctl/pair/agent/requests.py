@@ -10,6 +10,7 @@ from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
 from pgctl.model import addresses, health, partner
 from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Pair
@@ -18,10 +19,12 @@ from pgctl.pair.agent import link, remote_primary
 from pgctl.pair.rules import protocol, reports
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
 _REPORT_WITHIN = 3.0
+_TRIALS_WITHIN = 3.0
 _REQUEST_WITHIN = 60.0
 _STORE_WITHIN = Seconds(5.0)
 
@@ -107,16 +110,28 @@ def _admitting_both_sites(runner: LongCommands, cluster: Cluster, command: Comma
 
 def _switch(runner: LongCommands, command: Command) -> Document:
     """Requests a planned switch, if both clusters are ready for it."""
+    allow_hazard = json_values.flag(command.body.get("allow_hazard"))
+    answers = () if allow_hazard else _repeat_trials(runner)
     view, cluster, pair = _as_leader(runner)
     if not pair.is_primary:
         raise RequestRefused(f"{cluster.scope} is the standby cluster")
     contact = runner.services.published_state.contact
     own = link.report_now(runner.services, view, pair)
     seen = partner.link_of(contact._replace(own=own), runner.clock.now())
-    if (why := readiness.switch_obstacle(pair, seen)) is not None:
+    tried = None if seen is None else readiness.with_trials(seen, answers)
+    if (why := readiness.switch_obstacle(pair, tried, allow_hazard=allow_hazard)) is not None:
         raise RequestRefused(why)
     _store(runner, cluster, protocol.requested_switch(pair, view.me), command)
     return {"term": pair.term.number + 1, "requests": pair.requests + 1}
+
+
+def _repeat_trials(runner: LongCommands) -> tuple[PeerStatus, ...]:
+    """Has both leaders try again what a change of primary needs, and returns their answers."""
+    seen = partner.link_of(runner.services.published_state.contact, runner.clock.now())
+    if seen is None or readiness.is_broken(seen):
+        return ()
+    path = schema.with_trials(_TRIALS_WITHIN)
+    return runner.services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
 def _promote(runner: LongCommands, command: Command) -> Document:

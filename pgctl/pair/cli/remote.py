@@ -10,10 +10,11 @@ from pgctl.primitives.errors import PgctlError, RequestRefused
 _OVERRIDE = "--force promotes all the same."
 
 
-def check(context: CommandContext, cluster: Cluster) -> str | None:
+def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None:
     """Returns a sentence if the remote primary has stopped and all its WAL is here, and None if that is not known.
 
-    Raises RequestRefused if it is known to accept writes, or to have WAL that is missing here.
+    Raises RequestRefused if it is known to accept writes, or to have WAL that is missing here. A hazard is reported
+    before those, so that a dry run shows it while the remote primary still serves.
     """
     leader = cluster.leader_member
     if leader is None:
@@ -24,6 +25,12 @@ def check(context: CommandContext, cluster: Cluster) -> str | None:
         context.warn(f"the remote primary could not be checked: {error.message}")
         return None
     refused = f"no promotion of {cluster.scope}"
+    context.warn(*(f"{loss} will be lost" for loss in examined.losses))
+    if examined.hazard:
+        hazard = f"{leader.name} {examined.hazard}"
+        if not allow_hazard and examined.remote != Remote.UNKNOWN:  # if the primary is lost, writes matter more
+            raise RequestRefused(refused, detail=hazard, hint="Fix that, or add --allow-hazard.")
+        context.warn(hazard)
     if examined.remote == Remote.WRITABLE:
         hint = f"Stop it cleanly, or run `pgctl demote-cluster` there. {_OVERRIDE}"
         raise RequestRefused(refused, detail="the remote primary still accepts writes", hint=hint)

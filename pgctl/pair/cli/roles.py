@@ -7,7 +7,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import permission
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
-from pgctl.model import health
+from pgctl.model import forecast, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
 from pgctl.model.partner import Link, Report
@@ -25,7 +25,9 @@ _FOLLOWS_WITHIN = 30.0
 _REQUEST_WITHIN = 65.0
 
 
-def switch(context: CommandContext, cluster: Cluster, target: str, *, dry_run: bool, wait: bool, force: bool) -> ExitCode:
+def switch(
+    context: CommandContext, cluster: Cluster, target: str, *, allow_hazard: bool, dry_run: bool, wait: bool, force: bool
+) -> ExitCode:
     """Makes `target`, which is this cluster or its partner, the primary cluster. Raises PgctlError."""
     pair = _pair_with(cluster, target)
     source = pair.partner if target == cluster.scope else cluster.scope
@@ -34,8 +36,14 @@ def switch(context: CommandContext, cluster: Cluster, target: str, *, dry_run: b
     link = read_link(context, cluster, pair)
     if pair.is_primary == (target == cluster.scope) and link is not None and _report_of(link, target).accepts_writes:
         return _result(context, "switchover", target, "already so", f"{_report_of(link, target).member} is the primary")
-    if (why := readiness.switch_obstacle(pair, link)) is not None or link is None:
+    if (why := readiness.switch_obstacle(pair, link, allow_hazard=True)) is not None or link is None:
         raise RequestRefused(f"the switchover to {target} is refused", detail=why or "", hint="`pgctl status` says more.")
+    link = readiness.with_trials(link, member_operations.try_members(context, readiness.leader_urls(link)))
+    if (hazard := readiness.hazard(pair, link)) is not None:
+        if not allow_hazard:
+            hint = "Fix that, or add --allow-hazard."
+            raise RequestRefused(f"the switchover to {target} is refused", detail=hazard, hint=hint)
+        context.warn(hazard)
     old = _report_of(link, source)
     new = _report_of(link, target)
     if dry_run or not force:
@@ -46,13 +54,15 @@ def switch(context: CommandContext, cluster: Cluster, target: str, *, dry_run: b
         prompt.confirm(f"Switch from {source} to {target}?")
     context.sent_requests.append(f"switchover to {target}")
     leader = Member(MemberName(old.member), api_url=old.members[old.member].api_url)
-    accepted = request(context, leader, "switch")
+    accepted = request(context, leader, "switch", allow_hazard=allow_hazard)
     if not wait:
         return _result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
     new = _await_primary(context, cluster, target, accepted, _SWITCH_WITHIN)
     follows = _await(context, cluster, _FOLLOWS_WITHIN, lambda _, now: _report_of(now, source).streams) is not None
     after = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
-    detail = f"{new.member} is the primary on timeline {new.timeline}, nothing was lost, and {after}"
+    losses = readiness.losses(old)
+    loss = f"{' and '.join(losses)} were lost" if losses else "nothing was lost"
+    detail = f"{new.member} is the primary on timeline {new.timeline}, {loss}, and {after}"
     return _result(context, "switchover", target, "done", detail, ExitCode.DONE if follows else ExitCode.UNKNOWN)
 
 
@@ -72,14 +82,14 @@ def _switch_steps(cluster: Cluster, link: Link, old: Report, new: Report) -> lis
         f"{old.member} will be stopped. {new.member} will be promoted once it has replayed all WAL, and {old.cluster} "
         f"will follow {new.cluster}.",
         f"Writes will pause for a few seconds at most. {new.cluster} is {show_seconds(lag.seconds if lag else 0)} behind.",
-        "No data will be lost.",
+        forecast.loss_with_all_wal(readiness.losses(old)),
     ]
-    if cluster.settings.slots:
+    if cluster.settings.slots and cluster.scope == old.cluster:
         steps.append(f"The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}.")
     return steps
 
 
-def promote(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
+def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode:
     """Makes this cluster of a pair accept writes, without the consent of the other one. Raises PgctlError."""
     pair = cluster.settings.pair
     assert pair is not None
@@ -89,6 +99,11 @@ def promote(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCo
     if link is None or (cluster.leader is None and not cluster.settings.pause):
         raise RequestRefused(f"{cluster.scope} has no leader that answers", hint="`pgctl explain` says why.")
     context.print_message(*_promotion_warnings(cluster, pair, link))
+    if not pair.is_primary and (hazard := readiness.hazard(pair, link)) is not None:
+        context.warn(hazard)  # as in a failover, writes matter more
+    if dry_run:
+        permission.check_leader(context, cluster, schema.PAIR_REQUEST)
+        return _result(context, "promotion", cluster.scope, "would be done", "nothing was changed")
     if not force:
         prompt.confirm(f"Promote {cluster.scope}?")
     context.sent_requests.append(f"promotion of {cluster.scope}")
@@ -131,9 +146,10 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
     ]
 
 
-def request(context: CommandContext, member: Member, action: str) -> Mapping[str, object]:
+def request(context: CommandContext, member: Member, action: str, **arguments: object) -> Mapping[str, object]:
     """Asks a member's agent for that action, and returns its answer. Raises PgctlError."""
-    result = member_operations.call(context, member, "POST", schema.PAIR_REQUEST, {"action": action}, _REQUEST_WITHIN)
+    body = {"action": action, **arguments}
+    result = member_operations.call(context, member, "POST", schema.PAIR_REQUEST, body, _REQUEST_WITHIN)
     if result.outcome is RequestOutcome.DONE:
         return json_values.fields(json_values.load(result.body))
     if result.outcome is RequestOutcome.UNKNOWN:

@@ -1,9 +1,10 @@
 """What this member reports to the partner, and what it makes of the reports that it gets. Pure."""
 
 from pgctl.ha import superseded
-from pgctl.ha.replication import divergence
+from pgctl.ha.replication import divergence, replay_progress
+from pgctl.ha.slots.wanted import LOGICAL
 from pgctl.ha.types.view import View
-from pgctl.model import health
+from pgctl.model import hazards, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role, State
@@ -19,7 +20,7 @@ _LEADER_COUNTS_FOR = 2.0
 
 
 def own_report(view: View, pair: Pair, scope: str) -> Report:
-    """Returns what this member says of its cluster, without the lag."""
+    """Returns what this member says of its cluster, without the lag and the findings."""
     cluster = view.last_read or Cluster(scope)
     server = view.server
     cleared_at = superseded.cleared_at(view)
@@ -50,6 +51,8 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         kept_from=kept_from or Lsn(0),
         repositories=tuple(state.configuration for state in cluster.backup),
         settings=cluster.config if view.leads and pair.is_primary else None,
+        hazard=hazards.of_standby_cluster(cluster) or "",
+        logical_slots=tuple(sorted(slot.name for slot in server.slots if slot.type == LOGICAL and not slot.temporary)),
     )
 
 
@@ -84,6 +87,10 @@ def obstacle(view: View, pair: Pair) -> str | None:
         return f"{view.me} receives no WAL from {pair.partner}"
     if view.server.apply_delay or view.server.replay_paused:
         return f"the replay on {view.me} is delayed or paused"
+    if replay_progress.hangs(view):
+        return f"the replay on {view.me} hangs"
+    if view.host.watchdog_error:
+        return f"{view.me} has no working watchdog, which it requires"
     errors = (error for error in cluster.backup.first.member_errors if error.partition(": ")[0] == view.me)
     return next((f"backups would fail on {error}" for error in errors), None)
 

@@ -111,7 +111,7 @@ def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) ->
         f"while it replays {backlog} of WAL"
     )
     if catch_up.seconds_left > longest_replay:
-        hint = f"Try again when less is written. `pgctl failover --candidate {candidate}` does not wait for replay."
+        hint = f"Try again when less is written. Inside a cluster, `pgctl failover --candidate {candidate}` does not wait."
         raise NotBegun(f"the server was left running: {cost}", hint=hint)
     log.warning("%s", cost)
 

@@ -75,7 +75,7 @@ def stop(steps: Steps, job: Stop) -> str:
             steps,
             job.checkpoint_timeout,
             optional=job.optional,
-            candidate="" if job.to_partner else job.candidate,
+            candidate=job.candidate,
             longest_replay=job.longest_replay,
         )
     if job.keep:

@@ -58,33 +58,51 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 
 @options.command("promote-cluster")
 @options.cluster
+@click.option("--allow-hazard", is_flag=True, help="Accept a leader with a hazard, such as a missing locale or library.")
+@options.dry_run
 @options.force
-def promote_cluster(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
+def promote_cluster(
+    context: CommandContext, cluster: str | None, allow_hazard: bool, dry_run: bool, force: bool
+) -> ExitCode:
     """Make a standby cluster accept writes.
 
     In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
     answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
-    WAL that is missing here; --force skips these checks.
+    WAL that is missing here, or if the leader here has a hazard; --force skips these checks.
     """
-    return run(context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force)
+    return run(
+        context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force, allow_hazard=allow_hazard, dry_run=dry_run
+    )
 
 
-def run(context: CommandContext, name: str | None, change: RoleChange, force: bool) -> ExitCode:
+def run(
+    context: CommandContext,
+    name: str | None,
+    change: RoleChange,
+    force: bool,
+    *,
+    allow_hazard: bool = False,
+    dry_run: bool = False,
+) -> ExitCode:
     cluster = context.read_cluster(name)
     promotes = change.section is None
     if (pair := cluster.settings.pair) is not None:
         if promotes:
-            return other_site.roles().promote(context, cluster, force=force)
+            return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
     if settings.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
-        if promotes:  # an earlier run may have been interrupted
+        if promotes and not dry_run:  # an earlier run may have been interrupted
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
+    is_checked = promotes and context.own_words and not force
+    complete = other_site.remote().check(context, cluster, allow_hazard=allow_hazard) if is_checked else None
+    steps = plan(cluster, change) if complete is None else (complete, f"{cluster.leader_name} will be promoted.")
+    if dry_run:
+        context.print_message(*steps)
+        return context.print_output(render(cluster, change, "would be done", "nothing was changed"))
     if not force:
-        complete = other_site.remote().check(context, cluster) if promotes and context.own_words else None
-        steps = plan(cluster, change) if complete is None else (complete, f"{cluster.leader_name} will be promoted.")
         forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *steps)
     started = context.clock.now()
     action = f"{change.action} of {cluster.scope}"

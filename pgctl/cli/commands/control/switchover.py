@@ -73,7 +73,9 @@ def switchover(
             hint = "The leader of that cluster is promoted, at once. Switch over inside it first to choose the member."
             raise UsageError("--to-cluster takes no member, site or time", hint=hint)
         wait = not how["no_wait"]
-        return other_site.roles().switch(context, found, to_cluster, dry_run=how["dry_run"], wait=wait, force=how["force"])
+        return other_site.roles().switch(
+            context, found, to_cluster, allow_hazard=allow_hazard, dry_run=how["dry_run"], wait=wait, force=how["force"]
+        )
     request = FailoverRequest(
         leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard, site=site
     )
