@@ -58,5 +58,5 @@ def _import(kind: str, name: str) -> Any:
             raise
         raise ConfigError(
             f'DCS "{kind}" needs the Python library {library}, which is not installed',
-            hint=f'Install it: pip install "pgctl-ha[{_EXTRAS[library]}]".',
+            hint=f'Install pgctl again from its checkout, and give pip, pipx or uv ".[{_EXTRAS[library]}]" instead of ".".',
         ) from error

@@ -56,7 +56,7 @@ def test_a_client_that_is_not_installed_is_said_with_the_extra_that_brings_it(
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [
         f'DCS "{kind}" needs the Python library {library}, which is not installed',
-        f'Install it: pip install "pgctl-ha[{extra}]".',
+        f'Install pgctl again from its checkout, and give pip, pipx or uv ".[{extra}]" instead of ".".',
     ]
 
 

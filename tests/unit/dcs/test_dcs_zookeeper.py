@@ -112,7 +112,7 @@ def test_without_kazoo_it_is_said_what_to_install() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=True)
     assert done.stdout == (
         'DCS "zookeeper" needs the Python library kazoo, which is not installed '
-        '| Install it: pip install "pgctl-ha[zookeeper]".\n'
+        '| Install pgctl again from its checkout, and give pip, pipx or uv ".[zookeeper]" instead of ".".\n'
     )
 
 
