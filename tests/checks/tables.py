@@ -121,6 +121,7 @@ RESTRICTED = (
             "agent/main.py",
             "agent/fencing/process.py",
             "cli/demo/supervisor.py",
+            "setup/installation.py",
             "upgrade/agent/own_restart.py",
         ),
         "only a program's main file exits; all others raise or return",

@@ -1,0 +1,165 @@
+"""Gives an installation by pip, pipx or uv what a package brings along: the units, and the rules for needrestart and apt.
+
+These installers run nothing after an upgrade. So the unit pgctl-units runs this module as root before each start of the
+agent or of etcd, and it writes the files of the release that is installed then. The files are copies and not links,
+because systemd reads its units before it mounts a file system such as /opt.
+"""
+
+import os
+import pwd
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import pgctl
+from pgctl.config import privileges
+from pgctl.config.layout import Layout
+from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.setup import host
+from pgctl.setup.steps import Command, File, Keep, Step, systemctl
+
+_UNITS = "/usr/local/lib/systemd/system"
+_PACKAGED_UNIT = "/usr/lib/systemd/system/pgctl-agent.service"
+_POLICY = {
+    "80-pgctl.preset": "/usr/local/lib/systemd/system-preset/80-pgctl.preset",
+    "needrestart.conf": "/etc/needrestart/conf.d/pgctl-local.conf",
+    "apt.conf": "/etc/apt/apt.conf.d/02autoremove-pgctl-local",
+}
+"""Where the files of systemd/policy go. A package has other paths, so it can be installed later without a conflict."""
+_MARK = "# Written by pgctl "
+_REFRESH = "pgctl-units.service"
+_REFRESH_TEXT = """\
+[Unit]
+Description=pgctl, which brings its units up to date after an upgrade
+Before=pgctl-agent.service pgctl-etcd.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+ExecStart={python} -I -m pgctl.setup.installation
+# The agent and etcd wait for it, and also start if it fails.
+TimeoutStartSec=15
+"""
+_REINSTALL = (
+    "Install pgctl as root for all users, for example in its checkout: (umask 022 && python{}.{} -m venv --clear /opt/pgctl "
+    "&& /opt/pgctl/bin/pip install .). Then run /opt/pgctl/bin/pgctl. For pipx and uv, see docs/how-to/install.md."
+).format(*sys.version_info)
+
+
+class Installation(NamedTuple):
+    """The installation that is running. The defaults describe a package, which needs nothing."""
+
+    wanted: Mapping[str, str] = {}
+    """The texts of the files that it needs, by their paths."""
+    present: Mapping[str, str] = {}
+    """The files that are in those places now, including units of other releases."""
+    problems: tuple[str, ...] = ()
+    """Why systemd cannot run it."""
+
+
+def read(owner: str) -> Installation:
+    """Inspects the running installation, whose agent is to run as `owner`, and changes nothing. Raises PgctlError."""
+    prefix = _prefix()
+    with privileges.as_root():
+        found = read_files(prefix)
+        return found._replace(problems=tuple(_problems(prefix, owner))) if found.wanted else found
+
+
+def _prefix() -> Path:
+    """Returns the directory with the installation's bin and share. Outside a virtual environment it is not Python's own."""
+    with privileges.as_root():
+        above_package = (each for each in Path(pgctl.__file__).parents if os.path.exists(each / "bin/pgctl-agent"))
+        return Path(sys.prefix) if sys.prefix != sys.base_prefix else next(above_package, Path(sys.prefix))
+
+
+def read_files(prefix: Path, root: str = "") -> Installation:
+    """Reads what the installation in `prefix` needs, and what the system below `root` has. Raises PgctlError."""
+    places = [
+        f"{_UNITS}/{unit.name}" for unit in Path(root + _UNITS).glob("pgctl-*") if unit.suffix in (".service", ".path")
+    ]
+    present = {path: text for path in (*places, *_POLICY.values()) if (text := host.text_of(root + path)) is not None}
+    shipped = prefix / "share/pgctl/systemd"
+    if not os.path.isdir(shipped):
+        is_packaged = os.path.exists(root + _PACKAGED_UNIT)
+        return Installation({}, present, () if is_packaged else (f"the installation of pgctl lacks {shipped}",))
+    texts = {f"{_UNITS}/{unit.name}": _unit_for(prefix, unit) for unit in sorted(shipped.glob("pgctl-*"))}
+    texts[f"{_UNITS}/{_REFRESH}"] = _REFRESH_TEXT.format(python=_quoted(sys.executable))
+    for name, path in _POLICY.items():
+        if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
+            texts[path] = host.required_text(f"{shipped}/{name}")
+    heading = f"{_MARK}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
+    return Installation({path: heading + text for path, text in texts.items()}, present)
+
+
+def _unit_for(prefix: Path, unit: Path) -> str:
+    """Returns the text of a shipped unit, changed to run the programs in `prefix`."""
+    text = host.required_text(str(unit))
+    if unit.stem in ("pgctl-agent", "pgctl-etcd"):
+        text = text.replace("[Unit]\n", f"[Unit]\nWants={_REFRESH}\n")
+    return re.sub(r"/usr/local/(bin/pgctl\S*)", lambda program: _quoted(f"{prefix}/{program[1]}"), text)
+
+
+def _quoted(program: str) -> str:
+    return '"' + program.replace("%", "%%") + '"'
+
+
+def _problems(prefix: Path, owner: str) -> Iterator[str]:
+    agent = f"{prefix}/bin/pgctl-agent"
+    if re.search(r"""["'\\\x00-\x1f]""", agent):
+        yield f"systemd runs no program with a quote, a backslash or a control character in its path, such as {agent}"
+    for path in (agent, sys.executable, pgctl.__file__):
+        if privileges.controllers(path):
+            yield f"a user other than root can change {path}, which pgctl's units would run as root"
+            break
+    try:
+        pwd.getpwnam(owner)
+    except KeyError:
+        owner = "nobody"  # who has the same rights as the user that PostgreSQL's package will create
+    if os.geteuid() == 0:
+        try:
+            host.run(("runuser", "-u", owner, "--", "env", "--ignore-environment", "--chdir=/", agent, "--version"))
+        except PgctlError as error:
+            yield f"the user {owner} cannot run {agent} ({error.detail.rpartition('; ')[2] or error})"
+
+
+def obstacles(found: Installation) -> Iterator[tuple[str, str]]:
+    """Yields what keeps systemd from running this installation, with its fix."""
+    if found.problems:
+        yield ", and ".join(found.problems), _REINSTALL
+
+
+def steps(found: Installation) -> tuple[Step, ...]:
+    """Returns the steps that bring the files up to date; none if they are. They restart no agent, etcd or proxy."""
+    own = {path for path, text in found.present.items() if text.startswith(_MARK)}
+    changes: list[Step] = [Command(("rm", "-f", path), root=True) for path in sorted(own - set(found.wanted))]
+    for path, text in found.wanted.items():
+        if path in found.present and path not in own:
+            changes.append(Keep(path, root=True))
+        if found.present.get(path) != text:
+            changes.append(File(path, text, 0o644, root=True))
+    # pgctl-proxy only configures the proxies, which keep their connections.
+    return (*changes, systemctl("daemon-reload"), systemctl("try-restart", "--no-block", "pgctl-proxy")) if changes else ()
+
+
+def main() -> int:
+    """Writes the files, and returns the exit status. If they are up to date it is quick, because the agent waits for it."""
+    layout = Layout()
+    try:
+        if os.geteuid() != 0:
+            raise PgctlError("only root can write the units", hint="Run it by sudo.")
+        found = read_files(_prefix())
+        if steps(found) or found.problems:
+            for problem, fix in obstacles(read(layout.owner)):
+                raise PgctlError(problem, hint=fix)
+            host.Worker(layout).run(steps(found))
+            sys.stderr.write(f"pgctl: the units are those of {pgctl.__version__} now\n")
+    except PgctlError as error:
+        sys.stderr.write(f"pgctl: {error.with_hint}\n")
+        return ExitCode.FAILED
+    return ExitCode.DONE
+
+
+if __name__ == "__main__":
+    sys.exit(main())
