@@ -37,6 +37,9 @@ RULES =
 # make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: the files of tests/hosts, such as slow-clone
 PARTS =
 
+# make dist: TARGETS="el9-amd64 ubuntu24.04-arm64"; by default each system of scripts/systems.txt, for both processors
+TARGETS =
+
 .PHONY: help demo demo-stop test check release-check docs docs-site simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
 
 help:
@@ -55,8 +58,8 @@ help:
 	@echo 'make bench      the benchmarks (PEER=patroni: the table of README, idle and busy, beside a released Patroni)'
 	@echo 'make services   PostgreSQL, etcd, Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman, Prometheus and a browser, by apt'
 	@echo 'make deb        a package for hosts with this release of Debian or Ubuntu'
-	@echo 'make dist       that package, a wheel and a source archive, with checksums'
-	@echo 'make deb-test   try that package under a systemd of its own (as root, some minutes)'
+	@echo 'make dist       packages for Debian, Ubuntu and EL, a wheel and a source archive (TARGETS="el9-amd64 ubuntu24.04-arm64")'
+	@echo 'make deb-test   try the package of make deb under a systemd of its own (as root, some minutes)'
 	@echo 'make hosts-test three bare Debians become a cluster by that package, and lose their power (as root; PARTS="faults ...", IP="4 6")'
 	@echo 'make clean      remove what was built here'
 
@@ -117,7 +120,7 @@ deb:
 	@scripts/deb.sh
 
 dist:
-	@scripts/dist.sh
+	@scripts/dist.sh $(TARGETS)
 
 deb-test:
 	@scripts/deb-test.sh

@@ -1,3 +1,4 @@
 """pgctl: a command line and a thin daemon that keep a PostgreSQL cluster available."""
 
-__version__ = "1.0.0"
+# A build writes its own version here (scripts/build_backend.py). Running agents read this line to notice an upgrade.
+__version__ = "1.0.1.dev0"

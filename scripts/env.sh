@@ -62,12 +62,12 @@ else
 fi
 
 foundation="$venv $("$python" -VV | tr '\n' ' ') $python $(fingerprint setup.cfg pyproject.toml)"
-sources="the checkout"
-[ -z "$switch" ] || sources="a copy $(fingerprint pgctl)"
+sources="the checkout $(fingerprint systemd)"
+[ -z "$switch" ] || sources="a copy $(fingerprint pgctl systemd)"
 
 pip() { PIP_DISABLE_PIP_VERSION_CHECK=1 "$venv/bin/python" -m pip -qq install "$@" </dev/null >&2; }
 
-# What is built from a copy leaves no build/ in the checkout; such a one would bring back rooms that are gone.
+# A copy keeps the version that the checkout declares, for tests run both side by side.
 pip_pgctl() { # [EXTRAS] [PIP OPTION...]
     extras=$1
     shift
@@ -76,8 +76,8 @@ pip_pgctl() { # [EXTRAS] [PIP OPTION...]
     else
         copy=$(mktemp -d)
         trap 'rm -rf "$copy"' EXIT
-        cp -R pgctl setup.cfg pyproject.toml LICENSE completion docs monitoring systemd "$copy"
-        for readme in README*; do [ ! -e "$readme" ] || cp "$readme" "$copy"; done
+        "$python" scripts/build_backend.py "$copy" >/dev/null
+        cp pgctl/__init__.py "$copy/pgctl"
         pip --no-build-isolation "$@" "$copy$extras"
         rm -rf "$copy"
     fi

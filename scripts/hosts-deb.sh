@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 
 own=$(. /etc/os-release && echo "$VERSION_CODENAME")
 suite=${SUITE:-$own} packages=$(cache_directory)/packages
-tree=tree-$(fingerprint pgctl completion docs monitoring systemd scripts setup.cfg pyproject.toml LICENSE README.md)
+tree=tree-$(fingerprint pgctl completion docs/pgctl.1 monitoring systemd scripts setup.cfg pyproject.toml LICENSE README.md)
 out=$packages/${1:-$tree}-$suite
 mkdir -p "$out" && touch "$out"
 exec 9<"$out" && flock 9 # another run may be making the same one
@@ -23,7 +23,7 @@ trap 'exit 143' TERM HUP
 source=$place/over/source
 mkdir -p "$source"
 if [ $# = 0 ]; then
-    scripts/source.sh "$source"
+    python3 scripts/build_backend.py "$source" >/dev/null
     cp -R scripts "$source"
 else
     git archive "$1" | tar -x -C "$source"

@@ -102,6 +102,8 @@ debian_archive() {
         grep -E '/debian/?$' | head -n 1
 }
 
+package_targets() { awk '/^[a-z]/ { print $1 "-amd64", $1 "-arm64" }' scripts/systems.txt | xargs; }
+
 debian_suite() { # NUMBER
     case $1 in
     12) echo bookworm ;;

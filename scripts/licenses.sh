@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 
 site=$1 out=$2
 mkdir -p "$out"
-cp scripts/licenses/* "$out"
+cp scripts/licenses/* /usr/share/common-licenses/LGPL-2.1 /usr/share/common-licenses/LGPL-3 /usr/share/common-licenses/GPL-3 "$out"
 { echo "OpenSSL: Copyright The OpenSSL Project Authors" && cat /usr/share/common-licenses/Apache-2.0; } >"$out/openssl"
 for wheel in "$site"/*.dist-info; do
     name=${wheel##*/} && name=${name%%-*}

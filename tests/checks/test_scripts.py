@@ -1,7 +1,5 @@
 """What the scripts share does what its comment says: it is run by `sh`, as they run it."""
 
-import itertools
-import shutil
 import subprocess
 import sys
 
@@ -48,24 +46,3 @@ def test_a_change_of_the_copy_reaches_the_original_unless_that_has_changed(tmp_p
     subprocess.run(["sh", "-euc", script, "sh", tmp_path], cwd=ROOT, check=True)
     found = tmp_path / "home/original"
     assert (found.read_text() if found.exists() else "") == then
-
-
-@pytest.mark.needs("git", "dpkg")
-def test_apt_takes_each_later_build_for_newer(tmp_path) -> None:
-    shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
-    (tmp_path / "pgctl").mkdir()
-    script = """
-        commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a; }
-        begin() { echo "__version__ = \\"$1\\"" >pgctl/__init__.py; commit; }
-        release() { begin "$1"; git tag "v$1"; scripts/version.sh --apt; }
-        git init -q; release 0.9.0
-        for _ in 1 2 3 4 5 6 7 8 9 10; do commit; scripts/version.sh --apt; done
-        for _ in 1 2; do begin 0.10.0; scripts/version.sh --apt; done
-        release 0.10.0; touch new; scripts/version.sh --apt
-    """
-    versions = subprocess.run(
-        ["sh", "-euc", script], cwd=tmp_path, capture_output=True, text=True, check=True
-    ).stdout.split()
-    assert (versions[0], versions[-2]) == ("0.9.0", "0.10.0") and versions[-1].endswith(".dirty")
-    for older, newer in itertools.pairwise(versions):
-        subprocess.run(["dpkg", "--compare-versions", f"{older}~debian12", "lt", f"{newer}~debian12"], check=True)

@@ -1,0 +1,225 @@
+#!/bin/sh
+# build-packages.sh DIRECTORY [TARGET...]: makes packages in DIRECTORY, and prints their paths. It runs on Debian or Ubuntu.
+#
+# A target is a system of systems.txt with a processor, such as el9-amd64 or ubuntu24.04-arm64. The default is this machine, even
+# if it is not listed. A package holds a virtual environment for /opt/pgctl, with the libraries that pgctl needs and the client
+# of every DCS, since those of a system may be too old. It runs on the system's own Python. No program of a target is run here.
+set -eu
+umask 022
+out=$(realpath -m "${1:?name the directory for the packages}") && shift
+cd "$(dirname "$0")/.."
+. scripts/lib.sh
+
+# --- what every package holds and does ---------------------------------------------------------------------------------------
+
+summary="keeps a PostgreSQL cluster available"
+description="A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
+hosts become a cluster: pgctl setup on the first one, pgctl join on the next."
+majors=$(seq 19 -1 13)
+recommended="pgbackrest, haproxy, pgbouncer, keepalived"
+
+# An upgrade leaves the agent running: a restart moves the primary, so it is for an operator to request.
+after_installation() {
+    cat <<'END'
+[ -d /etc/pgctl ] || mkdir -m 755 /etc/pgctl
+(umask 022 && /opt/pgctl/bin/python -I -m compileall -q /opt/pgctl/lib)
+# A host that `pgctl setup` or `pgctl join` made gets this release's repairs at once.
+[ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
+# The units that were written for an installation by pip would hide those of the package.
+[ ! -e /usr/local/lib/systemd/system/pgctl-units.service ] || /opt/pgctl/bin/python -I -m pgctl.setup.installation
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload
+    # It only configures the proxies, which keep their connections and, until `pgctl upgrade`, their behaviour.
+    systemctl try-restart --no-block pgctl-proxy
+fi
+END
+}
+
+before_removal() {
+    cat <<'END'
+if [ -d /run/systemd/system ]; then
+    systemctl disable --now pgctl-proxy.path # first: it would start the next one again
+    systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
+    systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
+fi
+END
+}
+
+# Before an upgrade or a removal. Files that the package manager does not know would keep it from removing their directories.
+remove_bytecode='[ ! -d /opt/pgctl/lib ] || find /opt/pgctl/lib -name __pycache__ -prune -exec rm -rf {} +'
+
+# Fills $root with the files of $target.
+lay_out() {
+    home=$root/opt/pgctl
+    site=$home/lib/python$python/site-packages
+    mkdir -p "$site" "$root/usr/bin" "$root/etc/pgctl"
+    # EL 9 has the oldest glibc, 2.34.
+    foreign="--only-binary :all: --python-version $python --platform manylinux2014_$processor"
+    foreign="$foreign $(seq -f "--platform manylinux_2_%g_$processor" 34 -1 17)"
+    [ "$target" != "$own" ] || foreign=
+    pip -qq install --no-compile --target "$site" $foreign --find-links "$place/wheels" --constraint scripts/bundled.txt "${wheel}[all]" >&2
+    bundled=$(basename -s .dist-info "$site"/*.dist-info | sed '/^pgctl_ha-/d; s/-/==/; s/_/-/g')
+    unpinned=$(echo "$bundled" | grep -vixFf scripts/bundled.txt || true)
+    [ -z "$unpinned" ] || fail "the package would bundle what is not pinned: $unpinned" "Add it to scripts/bundled.txt."
+    rm "$site"/pgctl_ha-*/direct_url.json
+
+    mv "$site/bin" "$home"
+    sed -i '1s|.*|#!/opt/pgctl/bin/python|' "$home"/bin/*
+    for name in python python3 "python$python"; do ln -s "/usr/bin/python$python" "$home/bin/$name"; done
+    printf 'home = /usr/bin\ninclude-system-site-packages = false\n' >"$home/pyvenv.cfg"
+    ln -s /opt/pgctl/bin/pgctl /opt/pgctl/bin/pgctl-agent "$root/usr/bin"
+
+    # From where an administrator's own things are to where a package's are.
+    mv "$site/share" "$root/usr"
+    rm -rf "${site:?}/lib" "$root/usr/share/pgctl/systemd"
+    install -Dm 644 -t "$root/usr/lib/systemd/system" systemd/pgctl-*
+    sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/pgctl-*.service
+    install -Dm 644 systemd/policy/80-pgctl.preset "$root/usr/lib/systemd/system-preset/80-pgctl.preset"
+    install -Dm 644 systemd/policy/needrestart.conf "$root/etc/needrestart/conf.d/pgctl.conf"
+
+    scripts/licenses.sh "$site" "$root/usr/share/doc/pgctl/licenses"
+    cat LICENSE - >"$root/usr/share/doc/pgctl/copyright" <<END
+
+The package bundles these libraries, unchanged from PyPI, where their sources are. Their licences are in the folder licenses.
+
+$bundled
+
+psycopg2-binary holds libpq, OpenSSL, and what they link to:
+
+$(ls "$site/psycopg2_binary.libs")
+
+cryptography holds OpenSSL and Rust crates. Each crate without a file licenses/rust-* is used under Apache-2.0. The folders
+*.dist-info/sboms below /opt/pgctl/lib name versions and origins.
+END
+}
+
+# --- the two formats ---------------------------------------------------------------------------------------------------------
+
+pack_deb() {
+    mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
+    install -Dm 644 systemd/policy/apt.conf "$root/etc/apt/apt.conf.d/02autoremove-pgctl"
+    # This saves each host some seconds, but only the same version of Python can do it.
+    [ "$python" != "$own_python" ] || /usr/bin/python3 -m compileall -q -s "$root" -p / "$root/opt/pgctl/lib"
+    mkdir "$root/DEBIAN"
+    # With "~" the package for a later system is the newer one. The units reload their programs by /bin/kill, which is in procps.
+    # Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
+    cat >"$root/DEBIAN/control" <<END
+Package: pgctl
+Version: $version~$system
+Architecture: $architecture
+Maintainer: The pgctl authors
+Section: database
+Priority: optional
+Depends: python$python, procps, postgresql$(printf ' | postgresql-%s' $majors)
+Recommends: $recommended, etcd-server, iproute2
+Description: $summary
+$(echo "$description" | sed 's/^/ /')
+END
+    find "$root/etc" -type f -printf '/etc/%P\n' | sort >"$root/DEBIAN/conffiles"
+    printf '#!/bin/sh\n%s\n' "$(after_installation)" >"$root/DEBIAN/postinst"
+    printf '#!/bin/sh\nif [ "$1" = remove ]; then\n%s\nfi || exit\n%s\n' "$(before_removal)" "$remove_bytecode" >"$root/DEBIAN/prerm"
+    chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
+    package=pgctl_$version~${system}_$architecture.deb
+    dpkg-deb -Zzstd -z3 --root-owner-group --build "$root" "$place/$package" >/dev/null
+}
+
+pack_rpm() {
+    command -v rpmbuild >/dev/null || install_packages rpm
+    package=pgctl-$version-1.$system.$processor.rpm
+    # The bundled libraries stay as they are, and are offered to no other package. Only at %posttrans are the old files gone.
+    cat >"$place/pgctl.spec" <<END
+%global __os_install_post %{nil}
+%global _build_id_links none
+%global _binary_payload w3.zstdio
+%global _binary_filedigest_algorithm 8
+Name: pgctl
+Version: $version
+Release: 1.$system
+Summary: $summary
+License: MIT
+AutoReqProv: no
+Requires: /usr/bin/python$python, findutils, hostname, systemd, util-linux
+Requires: ($(printf 'postgresql%s-server or ' $majors)postgresql-server)
+Recommends: $recommended, etcd, iproute
+%description
+$description
+%install
+cp -al "$root/." "%{buildroot}"
+%pre
+$remove_bytecode
+%posttrans
+$(after_installation)
+%preun
+[ "\$1" = 0 ] || exit 0
+$(before_removal)
+$remove_bytecode
+%files
+/opt/pgctl
+/usr/share/pgctl
+/usr/share/doc/pgctl
+$(find "$root/usr" -type d -name pgctl -prune -o ! -type d -printf '/usr/%P\n')
+$(find "$root/etc" -type f -printf '%%config(noreplace) /etc/%P\n')
+END
+    # /etc/pgctl is not listed: setup gives it to postgres, and rpm would give it back to root at each upgrade.
+    rpmbuild -bb --target "$processor-linux" --define "_topdir $place/rpm" --define "_dbpath $place/rpm/db" --define "_rpmdir $place" \
+        --define "_rpmfilename $package" --define "_buildhost localhost" "$place/pgctl.spec" >"$place/log" 2>&1 ||
+        fail "rpmbuild failed" "$(tail -n 9 "$place/log")"
+}
+
+# --- the run -----------------------------------------------------------------------------------------------------------------
+
+# Sets system, architecture, processor, format and python for $target.
+look_up() {
+    system=${target%-*}
+    architecture=${target##*-}
+    processor=$(echo "$architecture" | sed -n 's/^amd64$/x86_64/p; s/^arm64$/aarch64/p')
+    [ "$system" != ubuntu22.04 ] ||
+        fail "Ubuntu 22.04 is not supported: its Python, etcd, HAProxy, PgBouncer and pgBackRest are too old" "Use Ubuntu 24.04 or later."
+    if [ "$target" = "$own" ]; then
+        set -- deb "$own_python"
+    else
+        set -- $(awk -v name="$system" '$1 == name { print $2, $3 }' scripts/systems.txt)
+        [ $# = 2 ] && [ -n "$processor" ] || fail "there is no target \"$target\"" "The targets are: $(package_targets)."
+    fi
+    format=$1
+    python=$2
+}
+
+command -v dpkg-deb >/dev/null || fail "there is no dpkg-deb on this machine" "Make the packages on Debian or Ubuntu."
+own_python=
+# Debian's testing and unstable have no number.
+own=$(. /etc/os-release && echo "$ID${VERSION_ID:-$VERSION_CODENAME}")-$(dpkg --print-architecture)
+[ $# -gt 0 ] || set -- "$own"
+for target; do look_up; done
+/usr/bin/python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+own_python=$(/usr/bin/python3 -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+[ "${own_python#3.}" -ge 11 ] || fail "/usr/bin/python3 is older than 3.11" "Make the packages on a newer release."
+
+place=$(mktemp -d)
+trap 'rm -rf "$place"' EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM HUP
+# Python's own pip, from the archive that it comes in: to install it first would take longer than all else.
+pip_archive=$(/usr/bin/python3 -c 'import ensurepip, glob
+print(next(iter(glob.glob("/usr/share/python-wheels/pip-*.whl") + glob.glob(ensurepip.__path__[0] + "/_bundled/pip-*.whl"))))')
+/usr/bin/python3 -m venv --without-pip "$place/tools"
+pip() { "$place/tools/bin/python" "$pip_archive/pip" --disable-pip-version-check "$@"; }
+
+say "making the wheel"
+# PyPI has no wheel of python-etcd, and pip builds none for another system.
+pip -qq wheel --no-deps --use-pep517 --wheel-dir "$place/wheels" --constraint scripts/bundled.txt . python-etcd >&2
+wheel=$(echo "$place"/wheels/pgctl_ha-*.whl)
+# For apt and dnf, "~" marks what comes before a release.
+version=$(echo "${wheel##*/}" | cut -d - -f 2 | sed 's/\.dev/~/')
+
+mkdir -p "$out"
+root=$place/root
+for target; do
+    say "making the package for $target"
+    look_up
+    lay_out
+    "pack_$format"
+    rm -rf "$root"
+    mv "$place/$package" "$out"
+    echo "$out/$package"
+done
