@@ -3,6 +3,7 @@
 #
 # It is kept in the cache, that of a tree for a day. For another Debian than this machine's (SUITE) it is made in a throwaway
 # copy of the hosts' own, with this machine's network and certificates; that needs root.
+# PGCTL_TARGET=el9-amd64 makes the package for that target of build-packages.sh instead.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -10,10 +11,10 @@ cd "$(dirname "$0")/.."
 own=$(. /etc/os-release && echo "$VERSION_CODENAME")
 suite=${SUITE:-$own} packages=$(cache_directory)/packages
 tree=tree-$(fingerprint pgctl completion docs/pgctl.1 monitoring systemd scripts setup.cfg pyproject.toml LICENSE README.md)
-out=$packages/${1:-$tree}-$suite
+out=$packages/${1:-$tree}-${PGCTL_TARGET:-$suite}
 mkdir -p "$out" && touch "$out"
 exec 9<"$out" && flock 9 # another run may be making the same one
-! ls "$out"/*.deb 2>/dev/null || exit 0
+! ls "$out"/pgctl* 2>/dev/null || exit 0
 find "$packages" -maxdepth 1 -name 'tree-*' -mtime +0 -exec rm -rf {} +
 
 place=$(mktemp -d)
@@ -29,7 +30,9 @@ else
     git archive "$1" | tar -x -C "$source"
 fi
 
-if [ "$suite" = "$own" ]; then
+if [ -n "${PGCTL_TARGET:-}" ]; then
+    "$source/scripts/build-packages.sh" "$source/dist" "$PGCTL_TARGET" >&2
+elif [ "$suite" = "$own" ]; then
     "$source/scripts/deb.sh" >&2
 else
     base=$(scripts/hosts.sh root)
