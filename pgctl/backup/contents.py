@@ -19,6 +19,7 @@ from pgctl.model import timeline as timelines
 from pgctl.model.backup import FULL, INCREMENTAL, Run
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
 QUICKLY = "--io-timeout=3"
@@ -57,10 +58,10 @@ class WrongPassphrase(ServerError):
 
 
 def failure(lines: Sequence[str]) -> ServerError:
-    """The error in pgBackRest's output. Only its first line is quoted: the others have HTTP headers or undecrypted bytes."""
+    """Returns the error in pgBackRest's output. Of a wrong passphrase nothing is quoted: that has undecrypted bytes."""
     first = next((at for at, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
     text = "\n".join(lines[first:])
-    said = re.sub(r"^.*?ERROR: \[\d+\]: |^\[\w+\] ", "", text.partition("\n")[0]).strip(": ")[:300]
+    said = re.sub(r"ERROR: \[\d+\]: |\[\w+Error\] ", "", quoting.of_program(lines))
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
             return ServerError(message, detail=said, hint=hint) if hint else WrongPassphrase(message)

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from pgctl.primitives import quoting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Instant
@@ -48,14 +49,14 @@ class Finished:
         return self.status == 0
 
     @property
-    def tail(self) -> str:
-        """The last five lines as one, for an error's detail."""
-        return "; ".join(line.strip() for line in self.lines[-5:] if line.strip())
+    def quote(self) -> str:
+        """Returns the lines that say why it has failed, for an error's detail."""
+        return quoting.of_program(self.lines)
 
     def require(self, failure: str) -> tuple[str, ...]:
         """Returns the lines. Raises ServerError with the message `failure` if the program failed."""
         if not self.ok:
-            raise ServerError(failure, detail=self.tail)
+            raise ServerError(failure, detail=self.quote)
         return self.lines
 
 
@@ -140,10 +141,13 @@ def _lines(child: Program, fd: int, rest: Callable[[], float]) -> Iterator[str]:
 
     A carriage return ends a line too, for that is how progress is printed.
     """
-    poller, data, begun = select.poll(), b" ", b""
+    data = b" "
+    begun = b""
+    poller = select.poll()
     poller.register(fd, select.POLLIN)
     while data:
-        patience, ended = rest(), child.poll() is not None
+        patience = rest()
+        ended = child.poll() is not None
         readable = poller.poll(0 if ended else patience * 1000)
         if readable or ended:
             data = os.read(fd, 65536) if readable else b""
@@ -207,5 +211,5 @@ def detach(
     done = run(words, clock=clock, environment=environment, deadline=until, inherited=inherited)
     printed = next(filter(str.isdigit, done.lines), "")
     if not printed:
-        raise ServerError(f"could not start {os.path.basename(command[0])}", detail=done.tail)
+        raise ServerError(f"could not start {os.path.basename(command[0])}", detail=done.quote)
     return int(printed)

@@ -15,6 +15,7 @@ from pathlib import Path
 from pgctl.config import distribution, machine, privileges
 from pgctl.config.layout import Layout
 from pgctl.model.values import json_values
+from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
@@ -257,6 +258,6 @@ def run(words: Sequence[str], *, timeout: float | None = _LONGEST, root: bool = 
     except subprocess.TimeoutExpired as error:
         raise PgctlError(f"{' '.join(words[:3])} took more than {timeout:.0f} s") from error
     if done.returncode != 0:
-        said = [line.strip() for line in done.stderr.splitlines() if line.strip()]
-        raise PgctlError(f"{' '.join(words[:3])} failed", detail="; ".join(said[-3:]) or f"exit status {done.returncode}")
+        said = quoting.of_program(done.stderr.splitlines())
+        raise PgctlError(f"{' '.join(words[:3])} failed", detail=said or f"exit status {done.returncode}")
     return done.stdout

@@ -38,6 +38,7 @@ from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import timeline_history
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
@@ -89,6 +90,7 @@ def _replay(
         "logging_collector": "off",
         "update_process_title": "on",
         "log_destination": "stderr",
+        "log_line_prefix": "",
         "lc_messages": "C",
         "max_worker_processes": "0",
         "max_logical_replication_workers": "0",
@@ -117,9 +119,8 @@ def _report_segment(place: Instance) -> None:
 
 
 def _failure(tool: PgBackRest) -> ServerError:
-    lines = (files.read_text(tool.scratch / "server.log") or "").splitlines()
-    told = [line.partition(word)[2].strip() for line in lines for word in ("ERROR:", "FATAL:", "PANIC:") if word in line]
-    return ServerError("the restored server did not recover", detail=tool.repository.scrubbed("; ".join(told[:2])[:400]))
+    logged = tool.repository.scrubbed(files.read_text(tool.scratch / "server.log") or "")
+    return ServerError("the restored server did not recover", detail=quoting.of_program(logged.splitlines()))
 
 
 def _stop(place: Instance) -> None:

@@ -91,7 +91,7 @@ def _initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -> No
     if not done.ok:
         full = any("No space left on device" in line for line in done.lines)
         hint = "Free space on the disk of the data directory." if full else "Check bootstrap.initdb and the data directory."
-        raise ServerError("initdb failed", detail=done.tail, hint=hint)
+        raise ServerError("initdb failed", detail=done.quote, hint=hint)
 
 
 def custom_command(instance: Instance, method: Mapping[str, object]) -> list[str]:

@@ -225,7 +225,7 @@ def _base_backup(instance: Instance, section: object, source: Upstream, leaves_f
                 cancelled=instance.cancelled,
             )
         if not done.ok:
-            raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=done.tail, hint=_hint(done.tail))
+            raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=done.quote, hint=_hint(done.quote))
         with files.writing(instance.data_dir):
             staging.finish(staged)
     finally:
@@ -254,7 +254,7 @@ def read_to_end(instance: Instance, source: Upstream) -> None:
         done = instance.run(command, None, variables=environment, cancelled=instance.cancelled)
     psql_has_complained = major < _BACKUP_TARGET and any(map(str.strip, done.lines))
     if not done.ok or psql_has_complained:
-        raise ServerError(f'"{source.name}" cannot be read to its end', detail=done.tail, hint=_hint(done.tail))
+        raise ServerError(f'"{source.name}" cannot be read to its end', detail=done.quote, hint=_hint(done.quote))
 
 
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:

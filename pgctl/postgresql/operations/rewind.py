@@ -150,14 +150,15 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
         words = command(instance, source, conf)
         while True:
             done = instance.run(words, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
-            missing = None if done.ok or changed else re.search(_MISSING_SEGMENT, done.tail)
+            said = "\n".join(done.lines[-5:])
+            missing = None if done.ok or changed else re.search(_MISSING_SEGMENT, said)
             if missing is None or not rewind_source.fetch_wal(instance, source, missing[1]):
                 break
-    if not done.ok and not changed and re.search(_OF_SOURCE, done.tail) and "No such file" not in done.tail:
+    if not done.ok and not changed and re.search(_OF_SOURCE, said) and "No such file" not in said:
         # That says nothing of these data, and a clone needs the same source.
-        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.tail, hint=hint_for(done.tail))
+        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.quote, hint=hint_for(said))
     if not done.ok:
-        raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.tail, hint=hint_for(done.tail))
+        raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.quote, hint=hint_for(said))
     if _syncs_file_systems(instance):
         _sync_file_systems(instance)
     if changed:

@@ -140,7 +140,7 @@ def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
         _taken.append(question)
         return ()
     if not any("contains errors" in line for line in done.lines):
-        raise ServerError("postgres -C failed", detail=done.tail)
+        raise ServerError("postgres -C failed", detail=done.quote)
     return tuple(line for line in done.lines if "skipping missing configuration file" not in line)
 
 

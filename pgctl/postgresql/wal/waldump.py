@@ -73,7 +73,7 @@ def measure_own_branch(instance: Instance, stretch: Stretch, deadline: Instant) 
     done = dump(instance, stretch.timeline, stretch.begin, deadline, "--stats=record", until=stretch.end)
     found = _parse(done.lines)
     if found is None:
-        raise ServerError("could not count the WAL that only this server has", detail=done.tail)
+        raise ServerError("could not count the WAL that only this server has", detail=done.quote)
     return found
 
 

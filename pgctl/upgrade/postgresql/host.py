@@ -96,7 +96,7 @@ def _extensions(new: Instance, until: Instant) -> Mapping[str, str]:
     """The default version of each extension that the new version has. Raises ServerError."""
     done = new.run(["pg_config", "--sharedir"], until)
     if not done.ok or not done.lines:
-        raise ServerError("pg_config does not say where extensions are", detail=done.tail)
+        raise ServerError("pg_config does not say where extensions are", detail=done.quote)
     controls = Path(done.lines[-1], "extension").glob("*.control")
     read = {path.stem: _DEFAULT_VERSION.search(files.read_text(path) or "") for path in controls}
     return {name: match[1] if match else "" for name, match in sorted(read.items())}

@@ -144,7 +144,7 @@ class DataUpgrade:
         ]
         done = trial.pg_upgrade(old, new, known["owner"], words, until, {})
         if not done.ok:
-            raise ServerError("pg_upgrade failed", detail=trial.explain(done.lines, work).replace("\n", "; ") or done.tail)
+            raise ServerError("pg_upgrade failed", detail=trial.explain(done.lines, work).replace("\n", "; ") or done.quote)
         return new
 
     def begin_timeline(self, timeline: int, until: Instant) -> None:

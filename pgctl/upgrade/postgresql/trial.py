@@ -20,6 +20,7 @@ from pgctl.postgresql.operations import login
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.run import Finished, never
 from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.host_report import HostReport
@@ -34,8 +35,6 @@ _KEPT_ERRORS = 3
 _KEPT = 20
 """The most lines shown of each list that pg_upgrade writes, and the most refused DDL statements."""
 _OPTIONS = "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
-_TOLD = 600
-"""Characters of the server log that an error shows."""
 _TOO_MANY = """
 SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_setting('max_connections')::int / 4
 FROM pg_class WHERE relkind IN ('r', 'p')"""
@@ -120,7 +119,8 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
         words = ["start", "--wait", f"--pgdata={instance.data_dir}", f"--log={log}", f"--options={options}"]
         done = instance.run(["pg_ctl", *words], until, cancelled=instance.cancelled)
         if not done.ok:
-            raise ServerError("a private server did not start", detail=(files.read_text(Path(log)) or done.tail)[-_TOLD:])
+            logged = (files.read_text(Path(log)) or "").splitlines()
+            raise ServerError("a private server did not start", detail=quoting.of_program(logged or done.lines))
         yield
     finally:
         # Stop it even after a cancellation or the deadline.
@@ -202,7 +202,7 @@ def refused(old: Instance, empty: Instance, owner: str, conn: Connection, until:
                 cwd=scratch,
             )
             if not done.ok and not (restoring and restoring.refused):
-                raise ServerError(f"{program} failed", detail=done.tail)
+                raise ServerError(f"{program} failed", detail=done.quote)
 
         with private_server(empty, str(scratch), source.port, until):
             words = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump}")

@@ -18,6 +18,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.postgresql import files
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError, explained
 
 _SIZE = re.compile(r'"Size": (\d+)')
@@ -75,7 +76,7 @@ class Directory(Source):
         found = self.path / backup.label
         for archive in sorted(found.glob("*.tar*")):
             if not (done := run(["tar", *_unpacked_by(archive), "-tf", str(archive)])).ok:
-                return f"{archive.name}: {done.lines[-1] if done.lines else done.status}"
+                return f"{archive.name}: {done.quote or done.status}"
         if not (found / "global").is_dir():
             return "" if any(found.glob("base.tar*")) else "it holds no data directory"
         with self._reading():
@@ -85,7 +86,7 @@ class Directory(Source):
             ignored = [f"--ignore={path.name}" for path in link.glob("*.conf")]
             done = run(["env", "LC_ALL=C", program, "--quiet", "--no-parse-wal", *ignored, str(link)])
             if not done.ok and (errors := [line for line in done.lines if _ADDED not in line]):
-                return "; ".join(errors[:3])
+                return quoting.of_program(errors)
         return ""
 
     def _reading(self) -> AbstractContextManager[None]:

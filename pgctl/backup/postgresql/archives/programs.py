@@ -15,6 +15,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
 from pgctl.model.values import json_values
 from pgctl.postgresql import run
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
 _OURS = frozenset({"command", "no_params", "keep_data", "no_leader"})
@@ -101,7 +102,7 @@ class PgBackRest(Source):
         lines = ask([*self._program, "--output=json", "info"])
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
-            raise ServerError("pgBackRest did not list its backups", detail="; ".join(lines[-3:]))
+            raise ServerError("pgBackRest did not list its backups", detail=quoting.of_program(lines))
         backups = tuple(backup for stanza in json_values.rows(found) for backup in _of_stanza(stanza))
         if not backups and (errors := [error for stanza in json_values.rows(found) for error in _errors(stanza)]):
             raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
@@ -114,7 +115,7 @@ class PgBackRest(Source):
         done = run(words) if done.status == _PGBACKREST_BAD_OPTION else done
         said = next((line.strip() for line in done.lines if f"backup: {backup.label}, status:" in line), None)
         if said is None:
-            raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=done.tail)
+            raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=done.quote)
         return "" if "status: valid" in said else said
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
@@ -210,7 +211,7 @@ class Barman(Source):
         for found in map(json_values.fields, map(json_values.load, lines)):
             if self.server in found:
                 return found[self.server]
-        raise ServerError("Barman did not list its backups", detail="; ".join(lines[-3:]))
+        raise ServerError("Barman did not list its backups", detail=quoting.of_program(lines))
 
 
 def barman(section: Mapping[str, object]) -> Barman | None:
