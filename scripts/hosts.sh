@@ -21,6 +21,7 @@
 # Each checkout has hosts of its own, and HOSTS=NAME gives further ones. All of a set mount the same /srv, which outlives a wipe.
 # SUITE=trixie, given to every command, makes them of another Debian than this machine's.
 # ONE_NETWORK=1 boots all six in the first network. NET=192.0.2 gives that one other addresses, and no host has IPv6 then.
+# SECOND_NET=198.51.100 gives the second network other addresses.
 # IN_MEMORY=1 boots them with disks in memory, so that they notice nothing of what fills or slows this machine's.
 set -eu
 cd "$(dirname "$0")/.."
@@ -65,8 +66,8 @@ prepare() {
     ip -n $tag-switch link set lo up
     nsenter --net=/run/netns/$tag-switch sh -ec 'cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding'
     if [ -n "${ONE_NETWORK:-}" ]; then first="1 2 3 4 5 6" second=; else first="1 2 3" second="4 5 6"; fi
-    network 0 "${NET:-10.24.5}" 1 10.24.6 $first
-    network 1 10.24.6 0 "${NET:-10.24.5}" $second
+    network 0 "${NET:-10.24.5}" 1 "${SECOND_NET:-10.24.6}" $first
+    network 1 "${SECOND_NET:-10.24.6}" 0 "${NET:-10.24.5}" $second
 }
 
 # barrier add|delete: packets that the router would pass on are lost without a word. Its own addresses still answer.
@@ -92,7 +93,7 @@ power() { # N
     ip -n $tag-switch link set "port$1" up
     disk=$disks/$1 group=$groups/$tag-$1
     mkdir -p "$group" "$disks/shared" "$disk/over/etc" "$disk/work" "$disk/root"
-    echo "db$1" >"$disk/over/etc/hostname"
+    [ -e "$disk/over/etc/hostname" ] || echo "db$1" >"$disk/over/etc/hostname"
     [ -e "$disk/over/etc/hosts" ] || # as Debian's installer has it
         printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts"
     cat >"$disk/boot.sh" <<'END'

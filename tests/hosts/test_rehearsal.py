@@ -23,6 +23,7 @@ _NAMES = f"""\
 192.0.2.1 db1
 192.0.2.2 db2
 192.0.2.3 db3
+198.51.100.4 old.example
 {_S3} s3.example.org
 {_WEBHOOK} hooks.example.org
 """
@@ -30,24 +31,33 @@ _NAMES = f"""\
 
 @pytest.mark.only_ipv4("the manual's addresses are those of IPv4")
 def test_the_manual_works_as_printed(hosts):
+    rehearse(hosts)
+
+
+def rehearse(hosts, part=None, count=3):
+    """Plays that part of the manual, by default the pages on one cluster. It begins with `count` hosts."""
     hosts.keep = bool(os.environ.get("KEEP"))
     outside = hosts.directory / "outside"
     if outside.exists():
-        hosts.take_over(3)
+        hosts.take_over(count)
     else:
-        boot_with_services(hosts, outside)
+        boot_with_services(hosts, outside, count)
+        if part is None:
+            share_checkout(hosts)
+        elif part == "second-site":
+            hosts.control("serve", "python3", "tests/hosts/wan.py")
     shutil.copy(hosts.package, hosts.shared / "pgctl_0.deb")
     options = f"{'--record' if os.environ.get('RECORD') else ''} {os.environ.get('PLAY', '')}"
+    options += f" --part {part}" if part else ""
     # Each of its commands and waits has a deadline.
     assert hosts.spawn(f"{sys.executable} -u -m tests.rehearsal.rehearse {outside} {options}").wait() == 0
 
 
-def boot_with_services(hosts, outside):
+def boot_with_services(hosts, outside, count):
     """Boots the manual's hosts, beside an archive for apt, an S3 server and a webhook."""
     rclone = script('need_s3 >&2; echo "$(cache_directory)/rclone"')
-    hosts.boot_bare(NET="192.0.2", IN_MEMORY="1")
+    hosts.boot_bare(count, NET="192.0.2", SECOND_NET="198.51.100", IN_MEMORY="1")
     script(f'archive=$(tests/rehearsal/archive.sh); cp -a "$archive" {hosts.shared}')
-    share_checkout(hosts)
     (hosts.shared / "names").write_text(_NAMES)
     (outside / "objects/bucket").mkdir(parents=True)
     certificate = hosts.shared / "example.crt"

@@ -19,8 +19,8 @@ _DETOUR = """
 ip link set wan up txqueuelen 20000
 sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.wan.rp_filter=0
 ip route add default dev wan table 77
-ip rule add pref 32000 iif br0 to 10.24.6.0/24 table 77
-ip rule add pref 32001 iif br1 to 10.24.5.0/24 table 77
+ip rule add pref 32000 iif br0 table 77
+ip rule add pref 32001 iif br1 table 77
 """
 
 

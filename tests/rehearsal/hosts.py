@@ -12,7 +12,7 @@ import termios
 import time
 
 from tests.hosts.shell import PATIENCE, Failed
-from tests.rehearsal.pages import LAPTOP, ROOT
+from tests.rehearsal.pages import NUMBERS, ROOT
 
 _SCRIPT = str(ROOT / "scripts/hosts.sh")
 _COLUMNS = 100
@@ -29,7 +29,7 @@ apt-get -qq update && apt-get -qq install sudo && cp /srv/pgctl_*.deb .
 
 
 def _number(host):
-    return "4" if host == LAPTOP else host[-1]
+    return str(NUMBERS[host])
 
 
 def control(verb, host):
@@ -57,6 +57,7 @@ def sql(host, statements, database="shop"):
 
 
 def prepare(host):
+    run(host, f"sed -i s/$(hostname)/{host}/ /etc/hostname /etc/hosts && hostname {host}")
     run(host, f"set -e{_IMAGE}")
 
 

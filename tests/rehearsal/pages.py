@@ -20,6 +20,11 @@ ROOT = Path(__file__).parents[2]
 HOSTS = ("db1", "db2", "db3")
 LAPTOP = "laptop"
 """A fourth host, which is no member."""
+STANDBY_HOSTS = ("dr1", "dr2", "dr3")
+OLD = "old"
+"""The host of a plain server."""
+NUMBERS = {LAPTOP: 4, OLD: 4} | {host: number for number, host in enumerate((*HOSTS, *STANDBY_HOSTS), 1)}
+"""Which host of scripts/hosts.sh plays each of them."""
 EVENTS = ("failover", "degraded", "down", "test")
 TARGET = r"--to (\"[^\"]*\"|'[^']*'|\S+)"
 
@@ -42,7 +47,7 @@ class Command:
     @property
     def hosts(self):
         if re.search(r"\bon (every|each) host|\bon all hosts", self.comment):
-            return HOSTS
+            return STANDBY_HOSTS if self.host in STANDBY_HOSTS else HOSTS
         others = re.search(r"\bon (db\d(?: and db\d)?) too", self.comment)
         return (self.host, *(others[1].split(" and ") if others else ()))
 
@@ -76,7 +81,7 @@ def read(page):
     sections, section, marked, in_block, command = {}, None, False, False, None
     for index, line in enumerate(page.read_text().splitlines()):
         words, where = line.strip(), f"{page.name}:{index + 1}"
-        prompt = re.fullmatch(rf"(\s*)(db\d|{LAPTOP})# (.*?)(?:\s+# (.*))?", line)
+        prompt = re.fullmatch(rf"(\s*)(d[br]\d|{LAPTOP}|{OLD})# (.*?)(?:\s+# (.*))?", line)
         if words.startswith("```"):
             in_block, command = words == "```console", None
         elif words.startswith("<!--") and "rehears" in words:
@@ -86,7 +91,7 @@ def read(page):
                 f"{where}: this command needs a `console` block, and a mark before it: see {Path(__file__).name}"
             )
         elif prompt and section:
-            if prompt[2] not in (*HOSTS, LAPTOP):
+            if prompt[2] not in NUMBERS:
                 raise ValueError(f"{where}: the rehearsal has no host {prompt[2]}")
             command = Command(prompt[2], prompt[3], prompt[4] or "", index + 1, prompt[1])
             section.commands.append(command)

@@ -32,7 +32,6 @@ dpkg-deb -Znone --build . /srv/next.deb
 """
 # The link stands for `pipx ensurepath` and a new login.
 _LAPTOP = r"""
-hostname laptop
 mkdir pgctl && tar -C pgctl -xf /srv/checkout.tar
 printf '[global]\nno-index = true\nfind-links = /srv/wheels\n' >/etc/pip.conf
 ln -s /root/.local/bin/pgctl /usr/local/bin
@@ -45,9 +44,9 @@ class Procedure(NamedTuple):
     act: Callable
 
 
-def on_all(action):
+def on_all(action, site=HOSTS):
     with ThreadPoolExecutor() as pool:
-        return list(pool.map(action, HOSTS))
+        return list(pool.map(action, site))
 
 
 def as_printed(stage, section):
@@ -171,14 +170,18 @@ def _operate_without_db1(stage, section):
     hosts.run(LAPTOP, "pgctl restart --pending --force")
 
 
-def _new_host(host):
+def new_host(host):
     hosts.control("wipe", host)
+    install(host)
+
+
+def install(host):
     hosts.prepare(host)
     hosts.run(host, "DEBIAN_FRONTEND=noninteractive apt-get -y install ./pgctl_*.deb")
 
 
 def replace_member(stage, section):
-    _new_host("db3")
+    new_host("db3")
     stage.await_alerts(section)  # any later one is the join's, and false
     stage.play(section.commands)
 
@@ -237,7 +240,7 @@ def from_backup(stage, section):
     before = hosts.sql("db1", settings)
     stage.may_lose_since = time.time() - section.loses
     on_all(lambda host: hosts.control("crash", host))
-    on_all(_new_host)
+    on_all(new_host)
     stage.begun = time.time()
     stage.play(section.commands)
     if (after := hosts.sql("db1", settings)) != before:
@@ -313,15 +316,20 @@ ORDER = {
 }
 
 
-def plan():
-    """The sections that make the cluster, and the procedures on it."""
+def making():
+    """Returns the sections that make the cluster."""
     sections = [section for page in pages.pages() for section in pages.read(page)]
-    making = [section for name in MAKING for section in sections if section.name == name]
+    return [section for name in MAKING for section in sections if section.name == name]
+
+
+def plan(order, chosen_pages):
+    """Returns the procedures of these pages, in that order."""
+    sections = [section for page in chosen_pages for section in pages.read(page)]
     procedures = []
-    for name, act in ORDER.items():
+    for name, act in order.items():
         for section in sections:
-            if section.name not in MAKING and name == (section.name if section.name in ORDER else None):
+            if section.name not in MAKING and name == (section.name if section.name in order else None):
                 procedures.append(Procedure(section.name, section, act))
                 if act is restart_from_cron:
                     procedures.append(Procedure("restart-cron-without-s3", section, restart_without_repository))
-    return making, procedures
+    return procedures

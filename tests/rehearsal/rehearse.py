@@ -9,11 +9,13 @@ from pathlib import Path
 from tabulate import tabulate
 
 from tests.hosts.shell import Failed
-from tests.rehearsal import hosts, pages, procedures, restores
+from tests.rehearsal import hosts, pages, procedures, restores, second_site
 from tests.rehearsal.procedures import Procedure
 from tests.rehearsal.stage import Outcome, Stage
 
-_HEAD = ("procedure", "page", "took", "gap: pooler", "port 5000", "allowed", "rows lost", "alerts", "restored", "result")
+_HEAD = ("procedure", "page", "took", "gap: pooler", "without", "allowed", "rows lost", "alerts", "restored", "result")
+_OWN_HOSTS = {"second-site": "standby-clusters.md", "move": "move-a-database.md"}
+"""The parts that are played on other hosts than the rest of the manual, with their pages."""
 
 
 def perform(stage, procedure):
@@ -28,12 +30,12 @@ def perform(stage, procedure):
         stage.begin()
         act(stage, section)
         stage.judge(section, outcome)
-        if restores.read_history(stage) != history:
+        if stage.noted("passphrase") and restores.read_history(stage) != history:
             outcome.restored = restores.check(stage)
     except Failed as error:
         print(f"FAILED: {error}")
         result = f"FAILED: {str(error).splitlines()[0]}"
-    gaps = [f"{each:.1f} s" for each in outcome.gaps] or ["", ""]
+    gaps = [""] * (2 - len(outcome.gaps)) + [f"{each:.1f} s" for each in outcome.gaps]
     took, alerts = f"{time.monotonic() - begun:.0f} s", " ".join(outcome.alerts)
     return name, section.page.name, took, *gaps, f"{section.gap:g} s", outcome.lost, alerts, outcome.restored, result
 
@@ -49,7 +51,7 @@ def rehearse(stage, making, chosen):
     """Yields rows. After a failure it continues if the cluster can."""
     if stage.noted("ca.crt"):
         stage.start_clients()
-    else:
+    elif making:
         alerts = tuple({alert for section in making for alert in section.alerts})
         whole = pages.Section(making[0].page, "install", alerts=alerts)
         yield perform(stage, Procedure("install and production", whole, partial(make, making)))
@@ -57,25 +59,37 @@ def rehearse(stage, making, chosen):
             raise Failed("there is no cluster to continue on")
     for procedure in chosen:
         yield (row := perform(stage, procedure))
-        if row[-1] != "ok":
+        if row[-1] != "ok" and procedure is not chosen[-1]:
             stage.recover_from_a_failure()
 
 
+def plan(part):
+    """Returns the class of the stage, the sections that make the cluster, and the procedures of that part."""
+    if part is None:
+        others = [page for page in pages.pages() if page.name not in _OWN_HOSTS.values()]
+        return Stage, procedures.making(), procedures.plan(procedures.ORDER, others)
+    own = [page for page in pages.pages() if page.name == _OWN_HOSTS[part]]
+    if part == "move":
+        return Stage, [], procedures.plan({None: second_site.move}, own)
+    return second_site.TwoSites, procedures.making(), procedures.plan(second_site.ORDER, own)
+
+
 def main():
-    making, every = procedures.plan()
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("outside", type=Path, help="the directory of the bucket and the alerts")
     parser.add_argument("--record", action="store_true", help="write the output of the commands that worked into the pages")
     parser.add_argument("names", nargs="*", help="by default all")
+    parser.add_argument("--part", choices=_OWN_HOSTS, help="by default the pages on one cluster")
     options = parser.parse_intermixed_args()
+    new_stage, making, every = plan(options.part)
     names = dict.fromkeys(("install", *(each.name for each in every)))
     if unknown := [name for name in options.names if name not in names]:
         parser.error(f'there is no procedure "{unknown[0]}"; there are: {" ".join(names)}')
     chosen = [each for name in options.names for each in every if each.name == name] if options.names else every
     rows, begun = [], time.monotonic()
-    recorded = [*making, *(each.section for each in chosen)] if options.record else []
+    recorded = [*(() if options.part else making), *(each.section for each in chosen)] if options.record else []
     try:
-        for row in rehearse(Stage(options.outside), making, chosen):
+        for row in rehearse(new_stage(options.outside), making, chosen):
             rows.append(row)
             print(*row, sep=" | ")
             for page in {section.page for section in recorded}:

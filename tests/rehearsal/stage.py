@@ -14,7 +14,7 @@ from tests.rehearsal.pages import HOSTS, TARGET
 
 _WEBHOOK = "https://hooks.example.org/prod"
 _URL = r"(notify\.\w+=)(https://[^\s'\"]+)"
-_TABLES = """SET ROLE shop; CREATE TABLE IF NOT EXISTS rows (id text PRIMARY KEY);
+TABLES = """SET ROLE shop; CREATE TABLE IF NOT EXISTS rows (id text PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY);
 INSERT INTO orders SELECT generate_series(1, 1000) ON CONFLICT DO NOTHING"""
 
@@ -33,6 +33,8 @@ class Stage:
     def __init__(self, outside):
         self.outside = outside
         """Holds what is not on the hosts: the bucket, the alerts, and what a person has noted."""
+        self.sites = (HOSTS,)
+        """The hosts of each cluster, those of the primary cluster first."""
         self.writers, self.tokens = [], []
         self.alerts_read = len(self._all_alerts())
         self.begin()
@@ -85,11 +87,12 @@ class Stage:
             r"The bucket's region.*:": "",
             r"The S3 access key:": "KEY",
             r"The secret of the access key:": "SECRET",
+            r"(?:password (?:for new role|of mover)|Enter it again):": "moves",
             r"passphrase.*:": self.noted("passphrase"),
         }
 
     def _note(self, output):
-        self.tokens = re.findall(r"pgctl join \S+\s+([\w.-]{16,})", output) or self.tokens
+        self.tokens = re.findall(r"(?:pgctl join \S+|--token)\s+([\w.-]{16,})", output) or self.tokens
         for name, pattern in (
             ("passphrase", r"The passphrase of the backups:\n\n +(\S+)"),
             ("password", r"//shop:([^@\s]+)@"),
@@ -102,37 +105,41 @@ class Stage:
         (self.outside / "ca.new").replace(self.outside / "ca.crt")
 
     def make_tables(self):
-        hosts.sql(self.with_role("Leader"), _TABLES)
+        hosts.sql(self.with_role("Leader"), TABLES)
 
     def start_clients(self):
         if not self.noted("ca.crt"):
             self.give_clients_the_ca()
             self.make_tables()
+        self.writers = [Writer(text, self.noted("password")) for text in self.connection_strings()]
+        self.await_commits()
+
+    def connection_strings(self):
         dsn = f"pgctl dsn --for libpq --database shop --username shop --sslrootcert {self.outside}/ca.crt"
         for option, port in ("--pooler", "6432"), ("", "5000"):
             text = hosts.run("db1", f"{dsn} {option} 2>/dev/null").strip()
             if port not in text or "verify-full" not in text:
                 raise Failed(f"this string is not for port {port} and verify-full: {text}")
-            self.writers.append(Writer(text, self.noted("password")))
-        self.await_commits()
+            yield text
 
     def await_commits(self):
         for writer, count in [(each, len(each.commits)) for each in self.writers]:
             writer.await_commits(count)
 
     def with_role(self, role):
-        rows = (line.split("\t") for line in hosts.run("db1", "pgctl list -f tsv").splitlines())
+        rows = (line.split("\t") for line in hosts.run(self.sites[0][0], "pgctl list -f tsv").splitlines())
         return next((row[1] for row in rows if row[3:4] == [role]), None)
 
     def await_healthy(self):
-        def healthy():
-            status = json.loads(hosts.run("db1", "pgctl status -f json 2>/dev/null"))
+        def healthy(site):
+            status = json.loads(hosts.run(site[0], "pgctl status -f json 2>/dev/null"))
             states = sorted(each["state"] for each in status["members"])
-            if status["level"] != "healthy" or states != ["running", "streaming", "streaming"]:
+            leader_state = "running" if site == self.sites[0] else "streaming"
+            if status["level"] != "healthy" or states != [leader_state, "streaming", "streaming"]:
                 raise Failed(f"{status['summary']} {states}")
             return True
 
-        wait_for('"healthy"', healthy)
+        wait_for('"healthy"', lambda: all(map(healthy, self.sites)))
 
     def cast(self):
         """The pages begin with db1 as the primary, and db2 as its synchronous standby."""
@@ -164,11 +171,15 @@ class Stage:
 
     def alerts(self):
         """Since the last verdict. `healthy` follows a trouble by minutes, so it is left out wherever it follows one."""
-        alerts = self._all_alerts()
-        real = [(n, each) for n, each in enumerate(alerts) if each["event"] != "test"]
-        before = {n: earlier["event"] for (_, earlier), (n, _) in zip(real, real[1:], strict=False)}
-        due = {n for n, event in before.items() if event != "healthy" and alerts[n]["event"] == "healthy"}
-        return [each for n, each in enumerate(alerts) if n >= self.alerts_read and n not in due]
+        news = []
+        last_events = {}
+        for number, alert in enumerate(self._all_alerts()):
+            is_due = alert["event"] == "healthy" and last_events.get(alert["cluster"], "healthy") != "healthy"
+            if number >= self.alerts_read and not is_due:
+                news.append(alert)
+            if alert["event"] != "test":
+                last_events[alert["cluster"]] = alert["event"]
+        return news
 
     def await_alerts(self, section):
         wanted = {each for each in section.alerts if not each.endswith("?")}
