@@ -50,6 +50,7 @@ class Refusal:
             return None
         self._has_stopped = True
         self._control("stop")
+        self._lost_at = now  # its connections linger in HAProxy, and a new configuration may start it again
         return "this host reaches no primary, so its pooler is stopped until there is one"
 
     def _accept(self) -> str | None:
