@@ -33,6 +33,8 @@ class Upstream:
     slot: str | None = None
     database: str = "postgres"
     remote: bool = False
+    foreign_configuration: bool = False
+    """Its configuration files must not take effect in a clone."""
 
 
 class Replacement(NamedTuple):

@@ -148,8 +148,11 @@ def test_clusters_without_a_pair_exchange_their_roles_by_two_commands(tmp_path: 
         pytest.skip(reason)
     with Cluster(str(tmp_path / "main"), nodes=1, head_start=True).running() as main:
         main.query("pg1", "CREATE TABLE told (what text)")
-        settings = {**STEADY, "standby_cluster": {"host": "127.0.0.1", "port": main.plan.node("pg1").port}}
+        main.query("pg1", "ALTER SYSTEM SET work_mem = '77MB'")
+        remote = {"host": "127.0.0.1", "port": main.plan.node("pg1").port, "own_configuration": True}
+        settings = {**STEADY, "standby_cluster": remote}
         with Cluster(str(tmp_path / "dr"), nodes=1, settings=settings, beside=main, head_start=True).running() as standby:
+            assert standby.query("dr1", "SHOW work_mem") == [("4MB",)]
             assert "still accepts writes" in standby.pgctl("promote-cluster", "--yes").stderr
             tell(main, "before")
             succeeds(main, "demote-cluster", "--host", "127.0.0.1", "--port", str(standby.plan.node("dr1").port), "--yes")

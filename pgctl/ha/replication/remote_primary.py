@@ -33,7 +33,15 @@ def upstream(view: View, *, slot: bool = False) -> Upstream | None:
     if found is None or not (found.host or found.port):
         return None
     name = found.primary_slot_name if slot else None
-    return Upstream(NAME, found.host or "localhost", found.port or _PORT, name, view.host.database, remote=True)
+    return Upstream(
+        NAME,
+        found.host or "localhost",
+        found.port or _PORT,
+        name,
+        view.host.database,
+        remote=True,
+        foreign_configuration=found.own_configuration,
+    )
 
 
 def with_archive_settings(view: View, conf: ServerConfig) -> ServerConfig:

@@ -39,6 +39,8 @@ class StandbyCluster(NamedTuple):
     restore_command: str | None = None
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
+    own_configuration: bool = False
+    """A clone does not use the remote primary's configuration files."""
 
 
 class WebhookFormat(StrEnum):
@@ -178,7 +180,8 @@ def _standby(value: object) -> tuple[StandbyCluster | None, str]:
     host = section.get("host")
     host = ",".join(map(str, host)) if isinstance(host, list) else None if host in (None, "") else str(host)
     names = postgresql_section.replica_methods(methods)
-    remote = StandbyCluster(host=host, port=port, create_replica_methods=names, **texts)
+    own_configuration = json_values.flag(section.get("own_configuration"))
+    remote = StandbyCluster(host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts)
     counts = bool(host or port or remote.restore_command)
     if section and not counts and not why:
         why = "names neither host, port nor restore_command, so there is nothing to follow"

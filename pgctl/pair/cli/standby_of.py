@@ -224,7 +224,12 @@ class OfServer(_Standby):
         self._entries = {
             (*role, "username"): self._login.username,
             (*role, "password"): self._login.password,
-            (*_DCS, "standby_cluster"): {"host": self._place[0], "port": self._place[1], "primary_slot_name": slot},
+            (*_DCS, "standby_cluster"): {
+                "host": self._place[0],
+                "port": self._place[1],
+                "primary_slot_name": slot,
+                "own_configuration": True,
+            },
             (*_DCS, "postgresql", "use_unix_socket"): True,
         }
         self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")

@@ -227,11 +227,21 @@ def _base_backup(instance: Instance, section: object, source: Upstream, leaves_f
         if not done.ok:
             raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=done.quote, hint=_hint(done.quote))
         with files.writing(instance.data_dir):
+            if source.foreign_configuration:
+                _set_configuration_aside(staged)
             staging.finish(staged)
     finally:
         if not leaves_files():
             with suppress(OSError):
                 staging.discard(instance.data_dir, spaces)
+
+
+def _set_configuration_aside(staged: Path) -> None:
+    """Renames the source's files, whose archive_command, for one, would write into that server's archive."""
+    for name in ("postgresql.conf", "postgresql.base.conf", "postgresql.auto.conf"):
+        with suppress(FileNotFoundError):
+            (staged / name).rename(staged / f"{name}.source")
+    (staged / "postgresql.auto.conf").touch(0o600)
 
 
 def read_to_end(instance: Instance, source: Upstream) -> None:
