@@ -3,6 +3,9 @@
 Invariant. A consumer gets every change or an error, never a gap. A new slot begins at the present, and PostgreSQL lets a
 consumer continue there without a word. So the agent creates a slot only if the cluster never had it, or if an operator has
 dropped it on the primary. The leader names the lost ones in `/status`, so that they stay lost under the next leader.
+
+A standby cluster keeps no logical slots, so it has lost those that it had as a primary cluster. In a pair it has lost the
+others too, because a consumer may have used the partner's slot of that name.
 """
 
 from typing import NamedTuple
@@ -32,12 +35,16 @@ def observe(view: View) -> KnownSlots:
     if server.phase is Phase.PRIMARY:
         finished = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
         here |= {slot.name for slot in finished if not slot.temporary}
-    defined = wanted_slots.permanent_logical(view).keys()
+    defined = wanted_slots.logical_as_primary(view).keys()
+    if view.settings.pair is not None and view.settings.standby_cluster is not None:
+        return KnownSlots(frozenset(defined), here)
     return KnownSlots(last.of_cluster.union(status.slots, status.lost_slots, here).intersection(defined), here)
 
 
 def names(view: ReadView) -> tuple[str, ...]:
     """The lost slots: as the primary finds them, and for other members as it says. Patroni creates them again."""
+    if view.settings.standby_cluster is not None:
+        return tuple(sorted(view.recall(KnownSlots).of_cluster))
     server, status, defined = view.server, view.cluster.status, wanted_slots.permanent_logical(view)
     if server.phase is not Phase.PRIMARY or server.problem:
         return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)

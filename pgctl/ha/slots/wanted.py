@@ -140,10 +140,16 @@ def permanent(view: View) -> dict[str, WantedSlot]:
 
 def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
     """The permanent logical slots that the cluster's primary keeps."""
-    if not use_slots(view) or view.settings.standby_cluster is not None:
+    return logical_as_primary(view) if view.settings.standby_cluster is None else {}
+
+
+def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
+    """The same, but for a standby cluster those that it would keep after its promotion."""
+    if not use_slots(view) or not view.settings.slots:
         return {}
-    taken = owners(view)
-    return {name: slot for name, slot in permanent(view).items() if slot.type == LOGICAL and name not in taken}
+    taken = {*owners(view), slot_name(view.me)}
+    slots = (permanent_slot(name, definition, "primary") for name, definition in view.settings.slots.items())
+    return {slot.name: slot for slot in slots if slot is not None and slot.type == LOGICAL and slot.name not in taken}
 
 
 def of_members(view: ReadView) -> tuple[str, ...]:

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from pgctl.ha import update_memory
 from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import changes
@@ -16,8 +18,9 @@ from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import UNANSWERED, Phase, Slot
-from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import PLACEHOLDER
+from pgctl.model.values.pair import Pair
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 
@@ -167,6 +170,17 @@ def test_a_slot_that_a_new_primary_lacks_stays_lost_until_an_operator_creates_it
     assert _created(new_agent) == _created(emptied_dcs) == []
     fixed = _next(new_agent, FEED)
     assert member_key.status(fixed).lost_slots == member_key.problems(fixed) == ()
+
+
+@pytest.mark.parametrize(
+    ("positions", "pair", "created"), [({"feed": 0x5000000}, None, []), ({}, Pair("id", "dr"), []), ({}, None, ["feed"])]
+)
+def test_a_promoted_standby_cluster_creates_no_slot_that_a_consumer_may_have_used(positions, pair, created) -> None:
+    view = _of_feed("a", **positions)
+    following = view.settings._replace(standby_cluster=StandbyCluster(host="other"), pair=pair)
+    demoted = _next(replace(view, cluster=view.cluster._replace(settings=following)), phase=Phase.STANDBY)
+    new_agent = replace(_of_feed("a"), cluster=view.cluster._replace(status=member_key.status(demoted)))
+    assert _created(_next(new_agent)) == created
 
 
 def test_a_slot_is_created_if_it_is_new_or_was_dropped_on_the_primary() -> None:
