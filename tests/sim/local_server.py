@@ -253,6 +253,9 @@ class LocalServer:
     def end_transactions(self, patience: float) -> Ended:
         return Ended()
 
+    def send_padding_ahead(self, standby: str) -> None:
+        """The simulated WAL has no segments."""
+
     def watch_shutdown(self, *_: object, **__: object) -> Callable[[], tuple[str, ...]]:
         return tuple
 

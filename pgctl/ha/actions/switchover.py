@@ -38,6 +38,8 @@ def step_aside(view: ReadView) -> Plan:
     chosen = takeover.chosen(view)
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
     stop = replace(stop, optional=request.switchover and not back, firm=bool(view.settings.primary_stop_timeout))
+    sites = {member.site for member in view.cluster.members if member.name in (view.me, chosen)}
+    stop = replace(stop, other_site=len(sites) > 1)
     if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
         stop = replace(stop, longest_replay=math.inf)
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))

@@ -190,6 +190,8 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     """The member that is to get all WAL."""
     to_partner: bool = False
     """The candidate is a member of another cluster."""
+    other_site: bool = False
+    """The candidate is at another site, so the link to it may be narrow."""
     longest_replay: float = LONGEST_REPLAY
     timeout: float = 0
     firm: bool = False

@@ -77,6 +77,7 @@ def stop_for_partner(view: ReadView) -> Plan:
         optional=True,
         candidate=pair.leader,
         to_partner=True,
+        other_site=True,
         timeout=view.settings.stop_timeout,
         firm=bool(view.settings.primary_stop_timeout),
     )

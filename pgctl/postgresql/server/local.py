@@ -63,7 +63,7 @@ from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.postgresql.wal import archive, cluster_timelines, segments
+from pgctl.postgresql.wal import archive, cluster_timelines, padding, segments
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
@@ -267,6 +267,10 @@ class Server:
         """Before a stop: terminates the transactions that are open now and outlast `patience`. Raises ServerError."""
         with self._session("holdups", self._instance.after(_ANSWER)) as conn:
             return holdups.end_transactions(self._instance, conn, patience)
+
+    def send_padding_ahead(self, standby: str) -> None:
+        """Before a stop: sends to that standby what the shutdown would otherwise have to. Raises ServerError."""
+        padding.send_ahead(self.configured(), standby)
 
     def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
         """Before a stop: what ends the walsenders that hold it up; see `holdups.slow_receivers`. Raises ServerError."""

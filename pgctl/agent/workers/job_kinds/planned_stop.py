@@ -40,6 +40,15 @@ def prepare(
         _settle(steps, checkpoint_within, candidate, longest_replay)
 
 
+def send_padding_ahead(steps: Steps, candidate: str) -> None:
+    """This comes last, because it leaves little room in the WAL segment. A failure does not stop the job."""
+    steps.tell_step(f"waiting until {candidate} has the rest of the WAL segment; clients continue")
+    try:
+        steps.server.send_padding_ahead(candidate)
+    except ServerError as error:
+        log.info("could not send the rest of the WAL segment before the stop: %s", error)
+
+
 def _settle(steps: Steps, checkpoint_within: float, candidate: str, longest_replay: float) -> None:
     """Alternates between the checkpoint and the candidate, because clients make work for one during a wait for the other."""
     waits: list[float] = []

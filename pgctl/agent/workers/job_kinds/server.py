@@ -78,6 +78,8 @@ def stop(steps: Steps, job: Stop) -> str:
             candidate=job.candidate,
             longest_replay=job.longest_replay,
         )
+        if job.optional and job.other_site:
+            planned_stop.send_padding_ahead(steps, job.candidate)
     if job.keep:
         server.keep_data()
     with steps.clients_waiting(job.handover):

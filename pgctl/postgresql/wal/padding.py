@@ -1,0 +1,72 @@
+"""Sends the rest of the current WAL segment to a standby while clients still write, so that a shutdown need not.
+
+A primary that archives ends its segment before the shutdown checkpoint, and streams the zeros that pad it. A standby gets
+the checkpoint only after them: 16 MB take 7 s at 20 Mbit/s. So the segment is filled beforehand, in portions that the
+standby confirms, until the rest would take only a moment. That rest is for what clients write until the stop.
+
+The filling takes the place of the padding, so it adds no WAL. It consists of logical messages that are rolled back, which
+replay ignores and no consumer applies. Source: PostgreSQL 15, xlog.c (ShutdownXLOG, CopyXLogRecordToWAL).
+"""
+
+from pgctl.model import holdups, replay, sync
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.units import Seconds
+
+_SMALLEST_PORTION = 256 * 1024
+_LARGEST_PORTION = 16 * 1024**2
+_MOST_SEGMENTS = 3
+"""Clients or archive_timeout may begin a new segment meanwhile. After so many the padding is accepted."""
+_ANSWER_WITHIN = 5.0
+_POLL_INTERVAL = Seconds(0.01)
+_SETTINGS = "SELECT current_setting('archive_mode') <> 'off', pg_size_bytes(current_setting('wal_segment_size'))"
+_POSITION = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint"
+_RECEIVED = "SELECT application_name, (write_lsn - '0/0')::bigint FROM pg_stat_replication WHERE write_lsn IS NOT NULL"
+_FILL = """
+BEGIN; SET LOCAL synchronous_commit = local; SAVEPOINT filling;
+SELECT pg_logical_emit_message(true, 'pgctl', repeat(' ', %s)); ROLLBACK TO filling; COMMIT"""
+"""The commit flushes the message, so that it is sent at once."""
+
+
+def send_ahead(instance: Instance, standby: str) -> None:
+    """Returns when a shutdown would have little to send to that standby, or if it takes no WAL. Raises ServerError."""
+    with connection.local(instance, "holdups", instance.after(_ANSWER_WITHIN)) as conn:
+        archives, segment_size = conn.row(_SETTINGS, None, instance.after(_ANSWER_WITHIN))
+        if not _await_receipt(instance, conn, standby) or not archives:
+            return
+        portion = _SMALLEST_PORTION
+        position = _read_position(instance, conn)
+        limit = position + _MOST_SEGMENTS * segment_size
+        while position < limit and (rest := segment_size - position % segment_size) > portion + _SMALLEST_PORTION:
+            size = min(portion, rest - portion, _LARGEST_PORTION)
+            began = instance.clock.now()
+            conn.rows(_FILL, [size], instance.after(_ANSWER_WITHIN))
+            if not _await_receipt(instance, conn, standby):
+                return
+            speed = size / max(instance.clock.now() - began, _POLL_INTERVAL)
+            portion = max(_SMALLEST_PORTION, int(speed * holdups.BRIEFLY))
+            position = _read_position(instance, conn)
+
+
+def _read_position(instance: Instance, conn: Connection) -> int:
+    return int(conn.row(_POSITION, None, instance.after(_ANSWER_WITHIN))[0])
+
+
+def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
+    """Waits until the standby has the WAL that exists now. Returns False if it does not stream, or makes no progress."""
+    goal = _read_position(instance, conn)
+    received = 0
+    deadline = instance.after(replay.GAINS_WITHIN)
+    while instance.clock.now() < deadline and not instance.cancelled():
+        rows = conn.rows(_RECEIVED, None, instance.after(_ANSWER_WITHIN))
+        latest = max((position for name, position in rows if sync.is_shown_as(standby, name)), default=None)
+        if latest is None:
+            return False
+        if latest >= goal:
+            return True
+        if latest > received:
+            received = latest
+            deadline = instance.after(replay.GAINS_WITHIN)
+        instance.clock.sleep(_POLL_INTERVAL)
+    return False
