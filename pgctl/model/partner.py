@@ -65,6 +65,8 @@ class Report(NamedTuple):
     """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
     logical_slots: tuple[str, ...] = ()
     """Those of its server. They do not move to the other site."""
+    from_repository: str = ""
+    """How far its emergency promotion is with the WAL in the backup repositories, and afterwards what was left there."""
 
     @property
     def leads(self) -> bool:

@@ -15,6 +15,7 @@ from pgctl.config.sections import (
     RestSection,
     StoreSection,
 )
+from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.ha.types.view import View
 from pgctl.model.failsafe import Promise
 from pgctl.model.settings import Settings
@@ -80,7 +81,8 @@ class Agent:
             server.serves,
             node.server.kept_settings,
         )
-        jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs}.items()}
+        modelled = {ReplayRepositories: lambda steps, job: node.world.repository.catch_up(node.server, steps, job)}
+        jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs, **modelled}.items()}
         extensions = replace(wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), periodic=node.periodic)
         self.real = wiring.Agent(configuration(node), None, {}, platform=platform, extensions=extensions)
         self.services = self.real.services

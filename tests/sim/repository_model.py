@@ -1,8 +1,13 @@
 """The backup repository that two simulated sites share. It is at neither site, so it outlives both and their link."""
 
+from collections.abc import Callable
 from typing import Any
 
+from pgctl.agent.workers.job_kinds.steps import Steps
+from pgctl.backup.postgresql.catch_up import SILENT_AFTER
+from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.model.server_config import ServerConfig
+from pgctl.primitives.errors import ServerError
 from tests.sim import replication_model
 from tests.sim.postgres_model import Server
 
@@ -48,9 +53,20 @@ class Repository:
                 self.replay(server)
         self._world.at(RESTORES_EVERY, self._restore)
 
-    def replay(self, server: Server) -> None:
+    def catch_up(self, server: Server, steps: Steps, job: ReplayRepositories) -> None:
+        """The model of `pgctl.backup.postgresql.catch_up`."""
+        steps.server.write_conf(job.conf, reload=True)
+        steps.clock.sleep(RESTORES_EVERY if self.answers else SILENT_AFTER)
+        if not server.standby:
+            raise ServerError("the server does not run")
+        if self.answers:
+            self.replay(server, job.pair.may_open)
+
+    def replay(self, server: Server, is_own: Callable[[int], bool] = lambda timeline: False) -> None:
         """Gives the standby the WAL of the highest timeline that continues its own."""
-        for _, archived in sorted(self.timelines.items(), reverse=True):
+        for timeline, archived in sorted(self.timelines.items(), reverse=True):
+            if timeline > server.timeline and is_own(timeline):
+                continue
             if replication_model.may_follow(server, archived) and replication_model.receive(server, archived):
                 server.flushed = len(server.wal)
                 server.streams = False

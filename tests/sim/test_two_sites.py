@@ -14,6 +14,8 @@ PLANS = {
     "an interrupted switch": Plan((Act(0, "switch"), Act(0.3, "lose host", lasts=12)), sizes=(2, 2)),
     "a lost site": LOST_SITE,
     "a promotion while cut off": CUT_OFF,
+    "a promotion gets what is archived": CUT_OFF._replace(repository=True),
+    "a logical consumer, there and back": Plan((Act(0, "switch"),), consumer=True),
 }
 
 

@@ -9,6 +9,7 @@ from pgctl.backup import repository
 from pgctl.backup.agent import archive_watch, commands, jobs, listing, requests, scheduler, validation
 from pgctl.backup.postgresql import recover_beside, replay
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
+from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
 from pgctl.rest import schema
@@ -25,7 +26,7 @@ def _clean_up(instance: Instance) -> None:
 
 
 EXTENSION = Extension(
-    jobs={Recover: jobs.in_place, RecoverBeside: jobs.beside},
+    jobs={Recover: jobs.in_place, RecoverBeside: jobs.beside, ReplayRepositories: jobs.replay_repositories},
     routes={
         ("POST", schema.RECOVER): Route(Level.ADMINISTER, validation.recover, "recover"),
         ("POST", schema.BACKUPS): Route(Level.OPERATE, validation.backups, "begin_long"),

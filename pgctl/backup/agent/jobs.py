@@ -1,4 +1,4 @@
-"""The jobs of point-in-time recovery: in place of a stopped server's data, or beside a running primary."""
+"""The jobs that read backups: point-in-time recovery, in place or beside a primary, and the replay before a promotion."""
 
 import logging
 from collections.abc import Callable
@@ -6,13 +6,14 @@ from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
-from pgctl.backup.postgresql import base_backup, recover, recover_beside
+from pgctl.backup import repository
+from pgctl.backup.postgresql import base_backup, catch_up, recover, recover_beside
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
-from pgctl.ha.types.jobs import Owns
+from pgctl.ha.types.jobs import Owns, ReplayRepositories
 from pgctl.model.member import State
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql.operations import host_files
@@ -25,6 +26,12 @@ log = logging.getLogger(__name__)
 
 restored_from: list[str] = []
 """The archive of this agent's last restore, for the command: the result of a job is gone after one cycle."""
+
+
+def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
+    """Follows only the partner's timelines. A later one of this cluster was given up."""
+    ordinals = repository.configured(job.conf.postgresql)
+    return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline))
 
 
 def in_place(steps: Steps, job: Recover) -> str:

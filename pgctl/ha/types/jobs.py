@@ -13,6 +13,7 @@ from pgctl.model.member import State
 from pgctl.model.permission import Permission
 from pgctl.model.server import WalEnd
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.values.pair import Pair
 
 
 class Owns(IntEnum):
@@ -200,6 +201,13 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     @property
     def serves_at_first(self) -> bool:
         return self.checkpoint
+
+
+class ReplayRepositories(Job, name="replay", owns=Owns.SERVER, backs_off=False):
+    """Has the running standby replay what the partner in `pair` has archived in the backup repositories."""
+
+    pair: Pair
+    conf: ServerConfig = ServerConfig()
 
 
 class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):

@@ -116,6 +116,8 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     accepted = request(context, leader, "promote")
     new = _await_primary(context, cluster, cluster.scope, accepted, 2 * cluster.settings.ttl + 60)
     detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
+    if new.from_repository:
+        context.print_message(new.from_repository)
     return _result(context, "promotion", cluster.scope, "done", detail)
 
 
@@ -140,8 +142,10 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
         ]
     at = json_values.timestamp(link.own.last_commit or None)[0]
     last = "is not known" if at is None else f"was made at {show_moment(at)}"
+    has_backups = bool(cluster.settings.postgresql.get("backup_repository"))
+    later = f"Later ones will be missing here{', unless the backup repository has them' if has_backups else ''}."
     return [
-        f"{silence} The last commit that reached {scope} {last}. Later ones will be missing here.",
+        f"{silence} The last commit that reached {scope} {last}. {later}",
         f"If {pair.partner} is only cut off, it still accepts writes. It stops as soon as it reaches {scope}.",
     ]
 
@@ -183,7 +187,8 @@ def _await_primary(
         for report in filter(None, (link.own, link.partner)):
             if report.withdrawn and report.cluster != target and report.requests == accepted.get("requests"):
                 raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
-        context.print_status(f"{cluster.scope}: {pair.step}")
+        replay = link.own.from_repository if pair.step is Step.FENCING else ""
+        context.print_status(f"{cluster.scope}: {replay or pair.step}")
         report = _report_of(link, target)
         return report.term.number == term and report.accepts_writes
 
@@ -203,6 +208,8 @@ def _await(context: CommandContext, cluster: Cluster, within: float, reached: Ca
         if pair is not None and link is not None:
             if reached(pair, link):
                 return link
+            if pair.step is Step.FENCING and link.own.from_repository:  # the agent ends a replay that makes no progress
+                deadline = context.deadline(within)
             if not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN:
                 return None
         context.clock.sleep(_POLL_INTERVAL)

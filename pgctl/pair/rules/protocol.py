@@ -40,6 +40,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.partner import Report
 from pgctl.model.server import Phase
 from pgctl.model.values.pair import Pair, Step, Term
+from pgctl.pair.rules import last_wal
 from pgctl.primitives.units import Instant, show_seconds
 
 IN_CONTACT_FOR = 5.0
@@ -153,7 +154,7 @@ def _next_step(view: ReadView, pair: Pair) -> Step:
     heard = superseded.contact(view).highest
     if pair.step is Step.HANDED_OVER and heard is not None and heard.number == pair.term.number:
         return Step.SETTLED
-    if pair.step is Step.FENCING and not awaits_fencing(view):
+    if pair.step is Step.FENCING and not awaits_fencing(view) and not last_wal.is_pending(view):
         return Step.TAKING_OVER
     if pair.step is Step.TAKING_OVER and view.server.phase is Phase.PRIMARY:
         return Step.SETTLED

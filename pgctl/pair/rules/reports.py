@@ -13,6 +13,7 @@ from pgctl.model.server import Phase
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair, Step
 from pgctl.model.values.proxy import Proxy
+from pgctl.pair.rules import last_wal
 from pgctl.primitives.units import Instant
 
 _LEADER_COUNTS_FOR = 2.0
@@ -51,6 +52,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         kept_from=kept_from or Lsn(0),
         repositories=tuple(state.configuration for state in cluster.backup),
         settings=cluster.config if view.leads and pair.is_primary else None,
+        from_repository=last_wal.describe(view),
         hazard=hazards.of_standby_cluster(cluster) or "",
         logical_slots=tuple(sorted(slot.name for slot in server.slots if slot.type == LOGICAL and not slot.temporary)),
     )

@@ -7,16 +7,17 @@ from typing import NamedTuple
 from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile, standby_cluster
 from pgctl.ha.facts import server
+from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob, WriteConfig
-from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.jobs import ReplayRepositories, Stop
 from pgctl.ha.types.rule import Plan, fact, rule
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import settings
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
 from pgctl.model.values.pair import Step
-from pgctl.pair.rules import following, protocol
+from pgctl.pair.rules import following, last_wal, protocol
 from pgctl.primitives.units import Instant
 
 _AGAIN_AFTER = 1.0
@@ -84,6 +85,18 @@ def stop_for_partner(view: ReadView) -> Plan:
     return Plan((*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop)), reason=f"for {pair.partner}")
 
 
+@fact("an emergency promotion has yet to ask the backup repositories", "no promotion has to ask the backup repositories now")
+def repositories_due(view: ReadView) -> bool:
+    return last_wal.is_pending(view) and not protocol.awaits_fencing(view)
+
+
+def replay_repositories(view: ReadView) -> Plan:
+    """Ends the stream, because PostgreSQL would wait for wal_receiver_timeout on one that is dead."""
+    assert view.settings.pair is not None
+    conf = replace(upstreams.standby_conf(view), upstream=None)
+    return Plan((StartJob(ReplayRepositories(pair=view.settings.pair, conf=conf)),))
+
+
 @fact("this standby cluster is about to become the primary cluster", "this cluster is not about to replace its partner")
 def about_to_take_over(view: ReadView) -> bool:
     pair = view.settings.pair
@@ -119,11 +132,17 @@ EXTENSION = Extension(
             standby_cluster.clone_remote,
         ),
         rule(
+            "standby_lead.81",
+            "this cluster is promoted in an emergency: first replay the WAL that only the backup repositories have",
+            [repositories_due],
+            replay_repositories,
+        ),
+        rule(
             "standby_lead.82",
             "this cluster is about to take over: wait for the partner to stop, and for its last WAL",
             [about_to_take_over],
             await_partner,
         ),
     ),
-    observers=(protocol.observe, observe_write),
+    observers=(protocol.observe, last_wal.observe, observe_write),
 )

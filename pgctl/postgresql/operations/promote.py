@@ -17,6 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from pgctl.model.lsn import Lsn
+from pgctl.model.server import Postmaster
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
@@ -61,7 +62,7 @@ def promote(
         archive_backlog.hold_before_promotion(instance, free, lsn)
     _write_signal_file(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
-    startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
+    startup = startup_processes(postmaster)
     on_signal()
     _wait(instance, startup, deadline, held_up)
     on_open()
@@ -103,6 +104,15 @@ def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Ca
             held_up()
             late = instance.after(_HELD_UP)
         instance.clock.sleep(_NUDGE)
-        for pid in startup:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGHUP)
+        wake(startup)
+
+
+def startup_processes(postmaster: Postmaster | None) -> list[int]:
+    return [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
+
+
+def wake(startup: list[int]) -> None:
+    """Ends the sleep of a startup process that waits for WAL."""
+    for pid in startup:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGHUP)

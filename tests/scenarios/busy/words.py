@@ -31,7 +31,7 @@ def crashed(draft, words):
 
 
 def job(draft, words):
-    if words.first() == "prepare":
+    if words.first().startswith("prepare"):
         draft.job = replace(draft.job, taken=Owns.NOTHING)
 
 

@@ -1,0 +1,209 @@
+"""Has a running standby replay the WAL that the repositories have beyond its own, before an emergency promotion.
+
+PostgreSQL would wait for a restore_command that hangs, and would not say what it has left. So the agent lists the
+repositories once, fetches segment after segment, and offers each in a directory from which restore_command only moves it.
+"""
+
+import logging
+import shutil
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial, reduce
+from operator import or_
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.backup import contents, continuation, continuity, inventory
+from pgctl.backup.continuation import Continuation
+from pgctl.backup.continuity import Wal
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.backup.wal_files import WalFiles
+from pgctl.model import lsn as lsns
+from pgctl.model import timeline as timelines
+from pgctl.model.backup import Ordinal
+from pgctl.model.lsn import Lsn
+from pgctl.model.server import Positions
+from pgctl.model.server_config import ServerConfig
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import promote
+from pgctl.postgresql.process import holdups
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.server import Server
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import reserved_timelines, segments, timeline_history
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.threads import Call
+from pgctl.primitives.units import Seconds, show_bytes, show_moment, show_seconds
+
+log = logging.getLogger(__name__)
+
+SILENT_AFTER = Seconds(5.0)
+"""Seconds without a first answer, or without a byte of a segment, after which a repository is given up."""
+_STALLED_AFTER = 60.0
+"""Seconds for which the server's replay may stand still."""
+_POLL_INTERVAL = Seconds(0.05)
+_OFFERED = "pg_wal/pgctl_offered"
+_RESTORE_COMMAND = f"test -f {_OFFERED}/%f && mv {_OFFERED}/%f %p"
+_REPLAY = """
+SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, wait_event = 'RecoveryRetrieveRetryInterval'
+FROM pg_stat_activity WHERE backend_type = 'startup'"""
+
+
+class _Listing(NamedTuple):
+    tool: PgBackRest
+    files: WalFiles
+    later: tuple[TimelineHistory, ...]
+
+
+def run(server: Server, conf: ServerConfig, ordinals: Iterable[Ordinal], may_follow: Callable[[int], bool]) -> str:
+    """Returns sentences on what was replayed and what was left. `conf` has no upstream. Raises ServerError."""
+    instance = server.configured(conf)
+    before = server.positions(SILENT_AFTER)
+    own = timeline_history.of(instance, before.timeline or 0)
+    if own is None or before.lsn is None:
+        raise ServerError("the position of the server is not known")
+    instance.progress("asking the backup repository for WAL")
+    listings, left = _list_all(instance, ordinals, lambda timeline: timeline > own.timeline and may_follow(timeline))
+    later = list(dict.fromkeys(line for listing in listings for line in listing.later))
+    archived = reduce(or_, (listing.files for listing in listings), WalFiles())
+    way = continuation.find(Wal(own, segments.size(instance)), before.lsn, later, archived)
+    if way.files:
+        try:
+            server.write_conf(replace(conf, restore_command=_RESTORE_COMMAND, recovery_min_apply_delay="0"), reload=True)
+            left += _replay(instance, way, [listing.tool for listing in listings])
+        finally:
+            shutil.rmtree(instance.data_dir / _OFFERED, ignore_errors=True)
+            server.write_conf(conf, reload=True)
+    left += way.left
+    for sentence in left:
+        log.warning("%s", sentence)
+    return _describe(before, server.positions(SILENT_AFTER) if way.files else before, left)
+
+
+def _describe(before: Positions, after: Positions, left: list[str]) -> str:
+    gained = lsns.lag(after.lsn or Lsn(0), before.lsn or Lsn(0))
+    if not gained:
+        return " ".join(left) or "The backup repository has no later WAL."
+    last_commit = json_values.timestamp(after.replay_timestamp)[0]
+    until = "" if last_commit is None else f", up to a commit of {show_moment(last_commit)}"
+    rest = " ".join(left) or "Nothing was left there."
+    return f"{show_bytes(gained)} of WAL were replayed from the backup repository{until}. {rest}"
+
+
+def _list_all(
+    instance: Instance, ordinals: Iterable[Ordinal], is_later: Callable[[int], bool]
+) -> tuple[list[_Listing], list[str]]:
+    """Lists the repositories at the same time. Returns the listings, and a sentence for each one that has failed."""
+    calls = {ordinal: Call(partial(_list, instance, ordinal, is_later), "listing") for ordinal in ordinals}
+    listings = []
+    failures = []
+    for ordinal, call in calls.items():
+        call.ended.wait()  # each of its commands has a deadline
+        try:
+            listings.append(call.result())
+        except ServerError as error:
+            name = "second backup repository" if ordinal is Ordinal.SECOND else "backup repository"
+            failures.append(f"The {name} may have later commits, but could not be read: {error}.")
+    return listings, failures
+
+
+def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
+    """A repository that has answered a small question gets more time for the listings. Raises ServerError."""
+    tool = PgBackRest.of(instance, ordinal)
+    inventory.read_top(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
+    archive = tool.read_current()
+    archived = contents.read_inventory(lambda words, _: tool.ask(words), archive).files
+    names = sorted(name for name in archived.histories if is_later(int(name[:8], 16)))
+    return _Listing(tool, archived, tuple(contents.read_history(tool.ask, archive, name) for name in names))
+
+
+def _replay(instance: Instance, way: Continuation, tools: list[PgBackRest]) -> list[str]:
+    """Fetches each file while the server replays the one before. Returns a sentence if one cannot be had."""
+    offered = (instance.data_dir / _OFFERED).absolute()
+    incoming = offered / "incoming"
+    left = []
+    with files.writing(offered), connection.local(instance, "promotion", instance.after(SILENT_AFTER)) as conn:
+        incoming.mkdir(mode=0o700, parents=True, exist_ok=True)
+        conn.row("SELECT pg_wal_replay_resume()", None, instance.after(SILENT_AFTER))
+        for number, name in enumerate(way.files, 1):
+            instance.progress(f"replaying segment {number} of {len(way.files)} from the backup repository")
+            if (error := _fetch_from_any(tools, incoming / name)) is not None:
+                left.append(f"The WAL from {name} to {way.files[-1]} was left, because it could not be fetched: {error}.")
+                break
+            _write_histories(instance, way.wal.line, int(name[:8], 16))
+            segment = (incoming / name).rename(offered / name.removesuffix(".partial"))
+            _await_server(instance, conn, segment, Lsn((way.wal.number(name) + 1) * way.wal.size))
+        _await_server(instance, conn)
+    return left
+
+
+def _fetch_from_any(tools: list[PgBackRest], path: Path) -> ServerError | None:
+    """Returns the last error if all fail. One that fails goes to the end of the list, so that it is not awaited again."""
+    failure = None
+    for _ in range(len(tools)):
+        try:
+            _fetch(tools[0], path)
+        except ServerError as error:
+            failure = error
+            tools.append(tools.pop(0))
+        else:
+            return None
+    return failure
+
+
+def _fetch(tool: PgBackRest, path: Path) -> None:
+    """Copies the file of that name for as long as it grows. Raises ServerError."""
+    instance = tool.instance
+    size = 0
+    deadline = instance.after(SILENT_AFTER)
+
+    def cancelled() -> bool:
+        nonlocal size, deadline
+        with suppress(FileNotFoundError):
+            if (latest := sum(each.stat().st_size for each in path.parent.iterdir())) != size:
+                size = latest
+                deadline = instance.after(SILENT_AFTER)
+        if instance.clock.now() >= deadline:
+            raise ServerError("the repository does not answer", detail=f"not within {show_seconds(SILENT_AFTER)}")
+        return instance.cancelled()
+
+    replace(tool, instance=replace(instance, cancelled=cancelled)).fetch_wal(path.name, path)
+
+
+def _write_histories(instance: Instance, line: TimelineHistory, timeline: int) -> None:
+    """Lets the server find that timeline of `line`. It needs a file for every number on the way. Raises ServerError."""
+    current = segments.newest_timeline(instance) or timeline
+    for history in timelines.lineage(line):
+        if current < history.timeline <= timeline:
+            files.write(instance.wal_dir / continuity.history_name(history.timeline), timelines.show(history))
+    reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, current, timeline), ())
+
+
+def _await_server(instance: Instance, conn: Connection, segment: Path | None = None, end: int = 0) -> None:
+    """Waits until the server has taken the segment or passed its `end`; without one, until it has replayed all.
+
+    A server that has found no WAL sleeps for wal_retrieve_retry_interval, unless a SIGHUP wakes it. Raises ServerError.
+    """
+    replayed = 0
+    deadline = instance.after(_STALLED_AFTER)
+    while segment is None or segment.exists():
+        position, sleeps = conn.row(_REPLAY, None, instance.after(_STALLED_AFTER))
+        if sleeps if segment is None else position >= end:
+            return
+        if instance.cancelled():
+            raise ServerError("the job was cancelled")
+        if position > replayed:
+            replayed = position
+            deadline = instance.after(_STALLED_AFTER)
+        elif instance.clock.now() >= deadline:
+            raise ServerError(f"the replay stands still at {lsns.show(position)}", hint="Read the server log.")
+        if sleeps:
+            promote.wake(promote.startup_processes(postmasters.find(instance)))
+        for client in holdups.end_replay_blockers(conn, instance.after(_STALLED_AFTER)):
+            log.warning("disconnected %s: it held up the promotion", client)
+        instance.clock.sleep(_POLL_INTERVAL)
