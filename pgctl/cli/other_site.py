@@ -25,6 +25,8 @@ class Roles(Protocol):
 
     def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode: ...
 
+    def withdraw(self, context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode: ...
+
 
 class Remote(Protocol):
     """Precedes and follows the promotion of a standby cluster whose remote primary is no partner."""

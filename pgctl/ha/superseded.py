@@ -5,7 +5,8 @@ writes while there is an `objection`. A cluster without a partner never has one.
 
 A cluster that was out of service cannot know whether its partner was promoted meanwhile. So a member opens its server only
 while it is *cleared*: it has lately had evidence that its cluster is the primary one. Evidence is kept in memory, by a
-monotonic clock, so none survives a power cut. An ordinary failover has it, and does not wait for the other site.
+monotonic clock, so none survives a power cut. An ordinary failover has it, and does not wait for the other site. Nor does
+a cluster whose partner has never existed, or was declared lost by an operator.
 """
 
 from typing import NamedTuple
@@ -55,6 +56,9 @@ def contact(view: View) -> Contact:
 
 def cleared_at(view: View) -> Instant | None:
     """Returns the time of the last evidence, be it this member's own or another's."""
+    pair = view.settings.pair
+    if pair is not None and not pair.partner_may_be_promoted:
+        return view.now
     return max((at for at in (view.recall(Clearance).at, contact(view).vouched_at) if at is not None), default=None)
 
 
@@ -66,13 +70,18 @@ def is_cleared(view: View) -> bool:
 def latest_term(view: View, pair: Pair) -> Term:
     """Returns the stored term, or a higher one that the partner has reported."""
     heard = contact(view).highest
-    return heard if heard is not None and heard.number > pair.term.number else pair.term
+    return heard if heard is not None and heard.rank > pair.term.rank else pair.term
 
 
 def is_superseded(view: View) -> bool:
     """Returns whether the partner may accept writes, by the stored term or by one that this agent has only heard of."""
     pair = view.settings.pair
-    return pair is not None and not (pair.is_primary and latest_term(view, pair) == pair.term)
+    return pair is not None and not stays_primary(pair, latest_term(view, pair))
+
+
+def stays_primary(pair: Pair, term: Term) -> bool:
+    """Returns whether this is the primary cluster, and that term does not interrupt it."""
+    return pair.is_primary and (term == pair.term or (term.is_withdrawal and pair.is_named_by(term)))
 
 
 def has_handed_over_wal(view: View, term: Term) -> bool:
@@ -111,10 +120,17 @@ def keeps_own_wal(view: View) -> bool:
     """Returns whether the data here may have commits that an emergency promotion of the partner has left behind.
 
     Such data are set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.
+    The timeline that was handed over counts too: the servers may be in contact before the promotion is heard of.
     """
     pair = view.settings.pair
-    if pair is None or pair.is_primary or not pair.term.forced:
+    if pair is None:
         return False
     control = view.server.control
     timeline = view.server.timeline or (control.last_timeline if control is not None else 0)
-    return timeline <= pair.term.timeline or pair.may_open(timeline)
+    if 0 < timeline <= pair.abandoned_timeline:
+        return True
+    if pair.is_primary:
+        return False
+    if pair.term.forced:
+        return timeline <= pair.term.timeline or pair.may_open(timeline)
+    return 0 < timeline == pair.term.timeline

@@ -54,6 +54,12 @@ def is_broken(link: Link) -> bool:
     return link.silent_for > SILENT_AFTER or (link.partner is None and bool(link.failure))
 
 
+def restart_would_wait(pair: Pair, link: Link | None) -> bool:
+    """Returns whether this primary cluster would have to ask its partner after an outage, and might get no answer."""
+    is_answered = link is not None and link.partner is not None and link.partner.reads_dcs and not is_broken(link)
+    return pair.is_primary and pair.partner_may_be_promoted and not is_answered
+
+
 def lag_of(link: Link) -> Lag | None:
     """Returns the lag as the primary cluster has last measured it."""
     return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag

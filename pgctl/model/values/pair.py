@@ -32,11 +32,24 @@ class Term(NamedTuple):
     timeline: int = 0
     lsn: Lsn = Lsn(0)
     forced: bool = False
-    """An operator began it by an emergency promotion, so the other cluster may have WAL that is not in it."""
+    """An emergency promotion began it, or the withdrawal of one. So the other cluster may have WAL that is not in it."""
     declined: str = ""
     """Why the other cluster did not accept the term before, and gave it back by this one."""
     since: float = 0.0
     """When it began, in seconds since 1970."""
+
+    @property
+    def is_withdrawal(self) -> bool:
+        """Whether the other cluster has withdrawn its emergency promotion by this term."""
+        return self.forced and bool(self.declined)
+
+    @property
+    def rank(self) -> tuple[int, bool, bool, "Term"]:
+        """The place of this term in the order of all terms. Of two different terms, one is always the higher.
+
+        With equal numbers an emergency promotion wins, because it makes the other cluster keep its WAL.
+        """
+        return self.number, self.forced, not self.declined, self
 
 
 class Step(StrEnum):
@@ -75,6 +88,12 @@ class Pair(NamedTuple):
     leader: str = ""
     members: Mapping[str, Address] = MappingProxyType({})
     proxy: Proxy = Proxy()
+    partner_lost: bool = False
+    """An operator has let this cluster accept writes without its partner, which has not confirmed the term since."""
+    revocable: bool = False
+    """The term is this cluster's emergency promotion, and the partner has never confirmed it."""
+    abandoned_timeline: int = 0
+    """Timelines up to this one may have commits that an emergency promotion has left behind at this site."""
 
     def is_named_by(self, term: Term) -> bool:
         """Returns whether that term lets this cluster accept writes."""
@@ -84,6 +103,12 @@ class Pair(NamedTuple):
     def is_primary(self) -> bool:
         """Whether the stored term names this cluster."""
         return self.is_named_by(self.term)
+
+    @property
+    def partner_may_be_promoted(self) -> bool:
+        """Whether the partner is to be asked after an outage. One that has never had a leader has nothing to promote."""
+        has_existed = bool(self.leader) or self.term.number > 1 or not self.first
+        return has_existed and not self.partner_lost
 
     def may_open(self, timeline: int) -> bool:
         """Returns whether this cluster may use that number. Both share one archive, so each has every other number."""

@@ -16,7 +16,7 @@ from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Pair
 from pgctl.pair import networks, readiness
 from pgctl.pair.agent import link, remote_primary
-from pgctl.pair.rules import protocol, reports
+from pgctl.pair.rules import following, protocol, reports
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -138,16 +138,29 @@ def _promote(runner: LongCommands, command: Command) -> Document:
     """Promotes this cluster without its partner's consent."""
     view, cluster, pair = _as_leader(runner, in_pause=True)
     promoted = protocol.forced(view, pair)
-    if promoted != pair:
+    if promoted.term != pair.term:
         if cluster.settings.pause:
             raise RequestRefused(f"{cluster.scope} is in maintenance mode", hint="Use `pgctl resume` first.")
         if not view.server.queried:
             raise RequestRefused(f"the server of {view.me} does not run", hint="`pgctl explain` says why.")
+    if promoted != pair:
         _store(runner, cluster, promoted, command)
     log.warning("an operator lets this cluster accept writes without %s  by=%s", pair.partner, command.requested_by)
     link.change_contact(runner.services, pair, lambda contact: contact._replace(vouched_at=runner.clock.now()))
     runner.services.wakeup.set()
     return {"term": promoted.term.number}
+
+
+def _withdraw(runner: LongCommands, command: Command) -> Document:
+    """Makes this a standby cluster again, after an emergency promotion that its partner has not confirmed."""
+    view, cluster, pair = _as_leader(runner, in_pause=True)
+    record = protocol.withdrawn(view, cluster, pair)
+    if record is None:
+        hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
+        raise RequestRefused(f"{cluster.scope} has no promotion that {pair.partner} has yet to learn of", hint=hint)
+    _store(runner, cluster, record, command)
+    log.warning("an operator has withdrawn the promotion of this cluster  by=%s", command.requested_by)
+    return {"term": record.term.number}
 
 
 def _as_leader(runner: LongCommands, *, in_pause: bool = False) -> tuple[View, Cluster, Pair]:
@@ -166,6 +179,8 @@ def _store(runner: LongCommands, cluster: Cluster, pair: Pair, command: Command)
     if cluster.config is None:
         raise RequestRefused(f"the DCS has no settings of {cluster.scope}", hint="Try again once its leader has run.")
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
+    if not pair.is_primary:
+        document.setdefault("standby_cluster", following.leader_section(pair))
     written = runner.services.store.write_config(document, expect=cluster.revision("config"), budget=_STORE_WITHIN)
     if not isinstance(written, Applied):
         raise RequestRefused("the settings were changed at this moment", hint="Try again.")
@@ -177,6 +192,7 @@ _ACTIONS: Mapping[str, Callable[[LongCommands, Command], Document]] = {
     "admit": _admit,
     "switch": _switch,
     "promote": _promote,
+    "withdraw": _withdraw,
     "examine": remote_primary.examine,
     "own-superuser": remote_primary.own_superuser,
 }

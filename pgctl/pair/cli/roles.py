@@ -1,4 +1,4 @@
-"""`switchover --to-cluster`, and `promote-cluster` in a pair. The agents do the work, so Ctrl-C interrupts nothing."""
+"""`switchover --to-cluster`, `promote-cluster` and `demote-cluster` in a pair. The agents continue after Ctrl-C."""
 
 from collections.abc import Callable, Mapping
 
@@ -9,7 +9,7 @@ from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
 from pgctl.model import forecast, health
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName
+from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
@@ -95,6 +95,8 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     assert pair is not None
     link = read_link(context, cluster, pair)
     if pair.is_primary and link is not None and link.own.accepts_writes:
+        if readiness.restart_would_wait(pair, link) and not dry_run:
+            _declare_lost(context, pair, link.own, force=force)
         return _result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
     if link is None or (cluster.leader is None and not cluster.settings.pause):
         raise RequestRefused(f"{cluster.scope} has no leader that answers", hint="`pgctl explain` says why.")
@@ -119,6 +121,52 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     if new.from_repository:
         context.print_message(new.from_repository)
     return _result(context, "promotion", cluster.scope, "done", detail)
+
+
+def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bool) -> None:
+    """Lets the running primary cluster restart without its silent partner."""
+    context.print_message(
+        f"{pair.partner} does not answer. Until it does, {own.cluster} will accept writes after a restart without asking it.",
+        f"If {pair.partner} is promoted meanwhile, both clusters will accept writes.",
+    )
+    if not force:
+        prompt.confirm(f"Declare {pair.partner} lost?")
+    request(context, _author(own), "promote")
+
+
+def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
+    """Withdraws this cluster's emergency promotion, which its partner has not confirmed. Raises PgctlError."""
+    pair = cluster.settings.pair
+    assert pair is not None
+    scope = cluster.scope
+    if not pair.is_primary:
+        return _result(context, "demotion", scope, "already so", f"{pair.partner} is the primary cluster")
+    if not pair.revocable:
+        detail = f"only an emergency promotion that {pair.partner} has not learned of can be withdrawn"
+        hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
+        raise RequestRefused(f"no demotion of {scope}", detail=detail, hint=hint)
+    link = read_link(context, cluster, pair)
+    if link is None:
+        raise RequestRefused(f"{scope} has no leader that answers", hint="`pgctl explain` says why.")
+    context.print_message(
+        f"{scope} will stop accepting writes, and {pair.partner} will be the primary cluster when the two are in contact.",
+        f"What {scope} has committed since its promotion will then be set aside, and its members will be cloned again.",
+    )
+    if not force:
+        prompt.confirm(f"Withdraw the promotion of {scope}?")
+    context.sent_requests.append(f"demotion of {scope}")
+    request(context, _author(link.own), "withdraw")
+    if _has_primary(context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda now: not _has_primary(now))):
+        raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", hint="`pgctl status` says more.")
+    return _result(context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
+
+
+def _has_primary(cluster: Cluster) -> bool:
+    return any(each.role in (Role.PRIMARY, Role.PROMOTED) and each.state != State.STOPPED for each in cluster.members)
+
+
+def _author(report: Report) -> Member:
+    return Member(MemberName(report.member), api_url=report.members[report.member].api_url)
 
 
 def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
@@ -147,6 +195,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
     return [
         f"{silence} The last commit that reached {scope} {last}. {later}",
         f"If {pair.partner} is only cut off, it still accepts writes. It stops as soon as it reaches {scope}.",
+        "Until then `pgctl demote-cluster` withdraws this promotion.",
     ]
 
 

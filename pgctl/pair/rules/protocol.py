@@ -1,9 +1,9 @@
 """How the record of a pair changes: by a planned switch, by an emergency promotion, and by what the partner reports. Pure.
 
 Each cluster stores a *term* in its own DCS, and every write of it is compared. Odd terms name the first cluster and even
-terms the second, so two records never have the same number for different clusters. A member opens its server for writes
-only while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A cluster
-adopts any higher term that it hears of. So once two clusters have been in contact, one term remains, and it names one.
+terms the second. A term never changes, and of two different terms one is the higher (`Term.rank`). A member opens its server
+for writes only while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A
+cluster adopts any higher term that it hears of. So once two clusters have been in contact, one term remains.
 
 Invariant: without an emergency promotion, at most one cluster accepts writes, and a switch loses no commit.
 
@@ -19,9 +19,13 @@ Proof. Only the cluster that term N names begins term N + 1, in one of two ways.
 Either way the cluster has stopped writing before the next term exists. The cluster that the new term names promotes only a
 member that has replayed the checkpoint. Until it has one, it keeps following its partner.
 
-An emergency promotion begins the next term without the partner, which accepts writes until it hears of that. The promotion
-waits for it to stop if any of its agents answers. If the partner was out of service, it asks before it accepts writes again.
-If it was only cut off, both clusters accept writes until they are in contact: two sites cannot rule that out.
+An emergency promotion begins a term without the partner. It skips N + 1, which a handover that it has not heard of may have
+taken, and which would promise that no commit is missing. The partner accepts writes until it hears of the new term. The
+promotion waits for it to stop if any of its agents answers. If the partner was out of service, it asks before it accepts
+writes again. If it was only cut off, both clusters accept writes until they are in contact: two sites cannot rule that out.
+
+A promotion is withdrawn by the next term, because the partner may have heard of it. A partner that still is the primary
+cluster stores that term and continues. One that has stepped down takes over as in an emergency promotion.
 
 What an interruption leaves:
 
@@ -37,6 +41,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import lsn as lsns
+from pgctl.model.cluster import Cluster
 from pgctl.model.partner import Report
 from pgctl.model.server import Phase
 from pgctl.model.values.pair import Pair, Step, Term
@@ -90,17 +95,29 @@ def next_record(view: ReadView, pair: Pair) -> Pair:
     else:
         changed = pair
     report = fresh_report(view)
+    if report is not None and report.term == changed.term:
+        changed = changed._replace(partner_lost=False, revocable=False)
     return _with_addresses(changed, report) if report is not None and (view.leads or changed != pair) else changed
 
 
 def _entering(pair: Pair, term: Term, step: Step) -> Pair:
-    return pair._replace(term=term, step=step, stopping="", failure="")
+    return pair._replace(term=term, step=step, stopping="", failure="", partner_lost=False, revocable=False)
+
+
+def _stepping_down(cluster: Cluster, pair: Pair, term: Term) -> Pair:
+    """Enters a term that names the partner. What it leaves behind is noted, for members that return in a later term."""
+    opened = (cluster.history.timeline, cluster.timeline_claim.timeline, term.timeline) if term.forced else ()
+    return _entering(pair, term, Step.SETTLED)._replace(abandoned_timeline=max((pair.abandoned_timeline, *opened)))
 
 
 def _after_higher_term(view: ReadView, pair: Pair, term: Term) -> Pair:
     """Adopts the term. One that names this cluster is accepted by a leader that has all WAL, or declined in the end."""
     if not pair.is_named_by(term):
-        return _entering(pair, term, Step.SETTLED)
+        return _stepping_down(view.cluster, pair, term)
+    if superseded.stays_primary(pair, term):
+        return _entering(pair, term, Step.SETTLED if pair.step is Step.STOPPING else pair.step)
+    if term.is_withdrawal:
+        return _entering(pair, term, Step.FENCING)
     if term.declined or term.forced:
         return _entering(pair, term, Step.TAKING_OVER)
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
@@ -152,7 +169,7 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
 def _next_step(view: ReadView, pair: Pair) -> Step:
     """Returns the step that follows within the stored term, as the leader sees it."""
     heard = superseded.contact(view).highest
-    if pair.step is Step.HANDED_OVER and heard is not None and heard.number == pair.term.number:
+    if pair.step is Step.HANDED_OVER and heard == pair.term:
         return Step.SETTLED
     if pair.step is Step.FENCING and not awaits_fencing(view) and not last_wal.is_pending(view):
         return Step.TAKING_OVER
@@ -194,8 +211,17 @@ def forced(view: View, pair: Pair) -> Pair:
     A cluster that only lacks the partner's confirmation keeps its term. If the partner was promoted, that promotion wins.
     """
     latest = superseded.latest_term(view, pair)
-    if latest == pair.term and pair.is_primary and (pair.step is not Step.TAKING_OVER or pair.term.forced):
-        return pair
-    number = latest.number + (2 if pair.is_named_by(latest) else 1)
+    if superseded.stays_primary(pair, latest) and (pair.step is not Step.TAKING_OVER or pair.term.forced):
+        return pair._replace(partner_lost=True)
+    number = latest.number + (2 if pair.is_named_by(latest) else 3)
     term = Term(number, view.server.timeline or 0, view.server.lsn or lsns.Lsn(0), forced=True, since=view.wall)
-    return _entering(pair, term, Step.FENCING)
+    return _entering(pair, term, Step.FENCING)._replace(partner_lost=True, revocable=True)
+
+
+def withdrawn(view: View, cluster: Cluster, pair: Pair) -> Pair | None:
+    """Returns the record after an operator has withdrawn this cluster's emergency promotion, or None if it is too late."""
+    heard = superseded.contact(view).highest
+    if not pair.revocable or (heard is not None and heard.rank >= pair.term.rank):
+        return None
+    term = pair.term._replace(number=pair.term.number + 1, declined="its promotion was withdrawn", since=view.wall)
+    return _stepping_down(cluster, pair, term)

@@ -102,10 +102,9 @@ def after_partner(contact: Contact, pair: Pair, report: Report, now: Instant) ->
 
     It vouches for this cluster if the term that its DCS has now is no higher than the one here.
     """
-    if contact.highest is None or report.term.number > contact.highest.number:
+    if contact.highest is None or report.term.rank > contact.highest.rank:
         contact = contact._replace(highest=report.term, highest_at=now)
-    is_latest = contact.highest is not None and report.term.number == contact.highest.number
-    if report.reads_dcs and is_latest and pair.is_named_by(max(report.term, pair.term)):
+    if report.reads_dcs and report.term == contact.highest and pair.is_named_by(max(report.term, pair.term)):
         contact = contact._replace(vouched_at=now)
     last = contact.report
     has_leader = last is not None and last.leads and now - (contact.heard_at or 0) < _LEADER_COUNTS_FOR

@@ -1,9 +1,9 @@
 """What a scenario says of a cluster's partner, after the lines of `reader`. This cluster is the first of the two.
 
-pair 2  [ends 0/50]  [forced]  [step stopping]  [by a]  [cleared 3]  [ran]  [for 3]  [tried]
+pair 2  [ends 0/50]  [forced]  [step stopping]  [by a]  [cleared 3]  [ran]  [for 3]  [tried]  [lost]  [abandoned 1]
         its term, and where the WAL of the term before ends; the step, and the member that is to stop; seconds since the last
         evidence that this cluster is the primary one; its server has run as the primary during the step, which is so many
-        seconds old; the last cycle tried to store the record
+        seconds old; the last cycle tried to store the record; the partner is declared lost; the last timeline left behind
 heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keeps 0/90]  [work_mem 8MB]
         the partner's term, and seconds since it was last and first heard; the partner has stopped; from where it keeps WAL;
         one of its settings
@@ -32,6 +32,7 @@ def _term(words):
 def pair(draft, words):
     step = Step(words.value("step", "settled").replace("-", " "))
     record = Pair("p", "dr", True, _term(words), step, words.value("by"), leader="dr1", members=MEMBERS)
+    record = record._replace(partner_lost=words.flag("lost"), abandoned_timeline=int(words.number("abandoned") or 0))
     cleared = words.number("cleared")
     progress = Progress((record.term.number, step), NOW - (words.number("for") or 0), words.flag("ran"))
     draft.memory = draft.memory.put(Clearance(None if cleared is None else NOW - cleared), progress)

@@ -49,8 +49,13 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 
     Its own primary is stopped and comes back as the standby leader. The cluster accepts no writes until
     `pgctl promote-cluster`.
+
+    In a pair of clusters, name no primary. The command then withdraws an emergency promotion, as long as the other cluster
+    has not learned of it.
     """
     section = {key: value for key, value in remote.items() if value is not None}
+    if not section and (found := context.read_cluster(cluster)).settings.pair is not None:
+        return other_site.roles().withdraw(context, found, force=force)
     if not any(remote[key] for key in ("host", "port", "restore_command")):
         raise UsageError("no remote primary is named", hint="Give --host, --port or --restore-command.")
     return run(context, cluster, RoleChange("demotion", Role.STANDBY_LEADER, "standby leader", section), force)
