@@ -11,11 +11,12 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import access_grants, backup, events, join_tokens
+from pgctl.model import access_grants, backup, config_owners, events, join_tokens
 from pgctl.model import settings as settings_table
 from pgctl.model.access_grants import Grant
 from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.config_owners import Change
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
@@ -147,6 +148,13 @@ class ClusterStore:
     def write_journal(self, journal: Journal, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the event history. It is compared, so that a replaced leader cannot overwrite the new leader's."""
         return self._store.put(keys.EVENTS, events.write(journal), expect=expect, budget=budget)
+
+    def change_config(
+        self, cluster: Cluster, wanted: Mapping[str, object], change: Change, *, budget: Seconds
+    ) -> WriteResult:
+        """Replaces the settings of that reading. Raises RequestRefused for another owner's key, and ConfigError."""
+        document = config_owners.permitted(cluster.config, wanted, change)
+        return self.write_config(document, expect=cluster.revision("config"), budget=budget)
 
     def write_config(
         self, document: Mapping[str, object], *, expect: Revision | None = None, budget: Seconds

@@ -19,6 +19,7 @@ PLANS = {
     "a promotion gets what is archived": CUT_OFF._replace(repository=True),
     "a logical consumer, there and back": Plan((Act(0, "switch"),), consumer=True),
     "a promotion after an interrupted switch": AFTER_HANDOVER,
+    "settings are replaced at both sites": Plan((Act(0, "replace settings", "west"), Act(0, "replace settings"))),
     "the servers meet before the agents do": Plan((*AFTER_HANDOVER.acts, Act(0, "cut agents", lasts=60))),
     "a withdrawal after the partner has stepped down": Plan(
         (Act(0, "cut one way", lasts=30), Act(7, "promote", "west"), Act(10, "withdraw", "west"))

@@ -7,11 +7,12 @@ from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.ha.types.view import ConfigRequest
-from pgctl.model import settings
+from pgctl.model import config_owners, settings
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.config_owners import Change
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section, program_settings
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds, parse_bool
 from pgctl.rest import schema
 
@@ -44,21 +45,25 @@ def change(
     body = program_settings.with_secrets(command.body, known or {})
     if command.method == "PUT":
         wanted: Mapping[str, object] = body
-        changed, expected = cluster.config is None or not merge.same(cluster.config, body), None
+        kind = Change.REPLACEMENT
     elif known is None:
         return Reply(503, "the cluster has no usable configuration to change"), None
     else:
-        wanted, changed = merge.patch_settings(known, body)
-        changed, expected = changed or cluster.config is None, cluster.revision("config")
+        wanted = merge.patch_settings(known, body)[0]
+        kind = config_owners.kind_of_patch(body)
+    try:
+        wanted = config_owners.permitted(known, wanted, kind)
+    except RequestRefused as error:
+        return Reply(409, f"{error.message}. {error.hint}"), None
     answer = Reply(200, json_values.dump(program_settings.without_secrets(wanted)), JSON)
-    if not changed:
+    if cluster.config is not None and merge.same(cluster.config, wanted):
         return answer, None
     before = known or {}
     if named := () if command.may_name_programs else program_settings.named(before, wanted):
         return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}"), None
     if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)) is not None:
         return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it."), None
-    outcome = store.write_config(wanted, expect=expected, budget=budget())
+    outcome = store.change_config(cluster, wanted, kind, budget=budget())
     if isinstance(outcome, Rejected):
         return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}"), None
     return answer, ConfigRequest(wanted, command.requested_by)

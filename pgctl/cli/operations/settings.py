@@ -8,6 +8,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
+from pgctl.model import config_owners
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import RejectedParameter
@@ -86,7 +87,8 @@ def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]
     if cluster.config is None:  # the patch would become all settings, and replace the members' copies
         raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
     document, _ = merge.patch_settings(cluster.config, dict(patch))
-    written = context.store(cluster.scope).write_config(document, expect=cluster.revision("config"), budget=context.budget())
+    kind = config_owners.kind_of_patch(patch)
+    written = context.store(cluster.scope).change_config(cluster, document, kind, budget=context.budget())
     if isinstance(written, Rejected):
         raise OutcomeUnknown(
             "another user changed the settings meanwhile",

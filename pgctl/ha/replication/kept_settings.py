@@ -11,12 +11,12 @@ ends once the settings change.
 from collections.abc import Mapping
 
 from pgctl.ha.types.view import ReadView
+from pgctl.model import config_owners
+from pgctl.model.config_owners import Change
 from pgctl.model.member import SettingsCopy
 
 CLOCKS_DIFFER = 60.0
 """Seconds by which the clocks of two hosts may be apart."""
-_NEVER_RESTORED = ("standby_cluster", "pair")
-"""A copy does not restore which cluster this one follows: it may have been promoted since."""
 
 
 def of_leader(view: ReadView) -> SettingsCopy | None:
@@ -39,6 +39,5 @@ def newer(view: ReadView) -> Mapping[str, object] | None:
     revision, written = leader.settings_copy
     if revision != cluster.revision("config") or server.kept_settings_at <= written + CLOCKS_DIFFER:
         return None
-    kept = {key: value for key, value in server.kept_settings.items() if key not in _NEVER_RESTORED}
-    wanted = kept | {key: value for key, value in cluster.config.items() if key in _NEVER_RESTORED}
+    wanted = config_owners.permitted(cluster.config, server.kept_settings, Change.RECONCILIATION)
     return None if wanted == cluster.config else wanted

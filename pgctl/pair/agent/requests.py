@@ -10,6 +10,7 @@ from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
 from pgctl.model import addresses, health, partner
 from pgctl.model.cluster import Cluster
+from pgctl.model.config_owners import Change
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
@@ -181,7 +182,7 @@ def _store(runner: LongCommands, cluster: Cluster, pair: Pair, command: Command)
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
     if not pair.is_primary:
         document.setdefault("standby_cluster", following.leader_section(pair))
-    written = runner.services.store.write_config(document, expect=cluster.revision("config"), budget=_STORE_WITHIN)
+    written = runner.services.store.change_config(cluster, document, Change.PROTOCOL, budget=_STORE_WITHIN)
     if not isinstance(written, Applied):
         raise RequestRefused("the settings were changed at this moment", hint="Try again.")
     log.info("stored the record of the pair  term=%d step=%s by=%s", pair.term.number, pair.step, command.requested_by)

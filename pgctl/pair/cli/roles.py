@@ -126,7 +126,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
 def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bool) -> None:
     """Lets the running primary cluster restart without its silent partner."""
     context.print_message(
-        f"{pair.partner} does not answer. Until it does, {own.cluster} will accept writes after a restart without asking it.",
+        f"{pair.partner} does not answer. Until it does, {own.cluster} will restart without asking it.",
         f"If {pair.partner} is promoted meanwhile, both clusters will accept writes.",
     )
     if not force:

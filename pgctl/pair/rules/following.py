@@ -6,7 +6,7 @@ from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView
-from pgctl.model import addresses, settings
+from pgctl.model import addresses, config_owners, settings
 from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import OWN_SETTINGS, Pair, Step
@@ -43,9 +43,9 @@ def wanted(view: ReadView) -> Document | None:
 
 def with_shared_settings(own: Document, primary: Document) -> dict[str, object]:
     """Returns the primary cluster's settings, with those that this site has for itself."""
-    document = {key: value for key, value in settings.plain_numbers(primary).items() if key not in OWN_SETTINGS}
+    document = config_owners.shared(settings.plain_numbers(primary))
     document |= {key: value for key, value in own.items() if key in OWN_SETTINGS}
-    section = {key: value for key, value in json_values.fields(primary.get("postgresql")).items() if key != "poolers"}
+    section = dict(json_values.fields(document.get("postgresql")))
     section |= {key: value for key, value in json_values.fields(own.get("postgresql")).items() if key == "poolers"}
     return document | ({"postgresql": section} if section else {})
 

@@ -16,6 +16,7 @@ from pgctl.dcs import keys
 from pgctl.dcs.store import Applied
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
+from pgctl.model.config_owners import Change
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
@@ -75,7 +76,7 @@ def _write_settings(context: CommandContext, cluster: Cluster, wanted: Callable[
         if document == cluster.config:
             return cluster
         store = context.store(cluster.scope)
-        written = store.write_config(document, expect=cluster.revision("config"), budget=context.budget())
+        written = store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget())
         cluster = context.read_cluster(cluster.scope, journal=False)
         if isinstance(written, Applied):
             return cluster

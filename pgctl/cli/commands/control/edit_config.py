@@ -18,10 +18,10 @@ from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
-from pgctl.model import settings
+from pgctl.model import config_owners, settings
 from pgctl.model.cluster import Cluster
+from pgctl.model.config_owners import Change
 from pgctl.model.values import merge, parameter_names, postgresql_section
-from pgctl.model.values import pair as pair_setting
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.primitives.units import show_list
 
@@ -132,7 +132,9 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     text = _open_editor(stored) if all(edit in (None, ()) for edit in edits.values()) else None
     try:
         changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
-        return _store(context, found, settings.plain_numbers(changed), quiet, force)
+        kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
+        permitted = config_owners.permitted(found.config, settings.plain_numbers(changed), kind)
+        return _store(context, found, permitted, quiet, force)
     except PgctlError as error:
         if text is not None:
             error.hint = f"{error.hint} Your text is kept in {_keep(text)}.".strip()
@@ -184,7 +186,6 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     stored = cluster.config or {}
     if merge.same(stored, changed):
         return context.print_output(render(cluster, changed, {}, changed=False))
-    _check_pair(cluster, changed)
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     checked = settings_operations.check_parameters(context, cluster, stored, changed)
     errors = (*new_errors(stored, changed), *checked.rejected)
@@ -198,28 +199,13 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     if not force:
         prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
     store = context.store(cluster.scope)
-    written = store.write_config(changed, expect=cluster.revision("config"), budget=context.budget())
+    written = store.change_config(cluster, changed, Change.EDIT, budget=context.budget())
     if isinstance(written, Rejected):
         raise PgctlError(
             "nothing was stored: another user changed the settings meanwhile",
             hint="Run the command again: it starts from the settings as they are now.",
         )
     return context.print_output(render(cluster, changed, checked.restarts, changed=True))
-
-
-def _check_pair(cluster: Cluster, changed: Mapping[str, object]) -> None:
-    """Raises PgctlError for a change of the record of a pair, or one that the primary cluster would overwrite."""
-    pair = cluster.settings.pair
-    stored = cluster.config or {}
-    if pair is None:
-        return
-    edited = {key for key in (*stored, *changed) if not merge.same(stored.get(key), changed.get(key))}
-    if "pair" in edited:
-        hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
-        raise PgctlError("nothing was stored: the agents keep the setting pair", hint=hint)
-    if not pair.is_primary and (shared := sorted(edited - set(pair_setting.OWN_SETTINGS))):
-        problem = f"nothing was stored: {cluster.scope} gets {', '.join(shared)} from {pair.partner}"
-        raise PgctlError(problem, hint=f"Run this on a member of {pair.partner}.")
 
 
 def render(cluster: Cluster, config: Mapping[str, object], restarts: Restarts, *, changed: bool) -> CommandOutput:
