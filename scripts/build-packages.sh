@@ -53,11 +53,7 @@ lay_out() {
     home=$root/opt/pgctl
     site=$home/lib/python$python/site-packages
     mkdir -p "$site" "$root/usr/bin" "$root/etc/pgctl"
-    # EL 9 has the oldest glibc, 2.34.
-    foreign="--only-binary :all: --python-version $python --platform manylinux2014_$processor"
-    foreign="$foreign $(seq -f "--platform manylinux_2_%g_$processor" 34 -1 17)"
-    [ "$target" != "$own" ] || foreign=
-    pip -qq install --no-compile --target "$site" $foreign --find-links "$place/wheels" --constraint scripts/bundled.txt "${wheel}[all]" >&2
+    pip -qq install --no-compile --target "$site" $platform --find-links "$place/wheels" --constraint scripts/bundled.txt "${wheel}[all]" >&2
     bundled=$(basename -s .dist-info "$site"/*.dist-info | sed '/^pgctl_ha-/d; s/-/==/; s/_/-/g')
     unpinned=$(echo "$bundled" | grep -vixFf scripts/bundled.txt || true)
     [ -z "$unpinned" ] || fail "the package would bundle what is not pinned: $unpinned" "Add it to scripts/bundled.txt."
@@ -71,7 +67,7 @@ lay_out() {
 
     # From where an administrator's own things are to where a package's are.
     mv "$site/share" "$root/usr"
-    rm -rf "${site:?}/lib" "$root/usr/share/pgctl/systemd"
+    rm -rf "${site:?}/lib"
     install -Dm 644 -t "$root/usr/lib/systemd/system" systemd/pgctl-*
     sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/pgctl-*.service
     install -Dm 644 systemd/policy/80-pgctl.preset "$root/usr/lib/systemd/system-preset/80-pgctl.preset"
@@ -168,21 +164,26 @@ END
 
 # --- the run -----------------------------------------------------------------------------------------------------------------
 
-# Sets system, architecture, processor, format and python for $target.
+# Sets system, architecture, processor, format, python and platform for $target. The last are pip's options for choosing wheels.
 look_up() {
     system=${target%-*}
     architecture=${target##*-}
     processor=$(echo "$architecture" | sed -n 's/^amd64$/x86_64/p; s/^arm64$/aarch64/p')
     [ "$system" != ubuntu22.04 ] ||
         fail "Ubuntu 22.04 is not supported: its Python, etcd, HAProxy, PgBouncer and pgBackRest are too old" "Use Ubuntu 24.04 or later."
-    if [ "$target" = "$own" ]; then
-        set -- deb "$own_python"
+    format=$(awk -v name="$system" '$1 == name { print $2 }' scripts/systems.txt)
+    python=$(awk -v name="$system" '$1 == name { print $3 }' scripts/systems.txt)
+    if [ -n "$format" ] && [ -n "$processor" ]; then
+        # EL 9 has the oldest glibc, 2.34.
+        platform="--only-binary :all: --python-version $python --platform manylinux2014_$processor"
+        platform="$platform $(seq -f "--platform manylinux_2_%g_$processor" 17 34)"
+    elif [ "$target" = "$own" ]; then
+        format=deb
+        python=$own_python
+        platform=
     else
-        set -- $(awk -v name="$system" '$1 == name { print $2, $3 }' scripts/systems.txt)
-        [ $# = 2 ] && [ -n "$processor" ] || fail "there is no target \"$target\"" "The targets are: $(package_targets)."
+        fail "there is no target \"$target\"" "The targets are: $(package_targets)."
     fi
-    format=$1
-    python=$2
 }
 
 command -v dpkg-deb >/dev/null || fail "there is no dpkg-deb on this machine" "Make the packages on Debian or Ubuntu."

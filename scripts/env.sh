@@ -62,7 +62,7 @@ else
 fi
 
 foundation="$venv $("$python" -VV | tr '\n' ' ') $python $(fingerprint setup.cfg pyproject.toml)"
-sources="the checkout $(fingerprint systemd)"
+sources="the checkout"
 [ -z "$switch" ] || sources="a copy $(fingerprint pgctl systemd)"
 
 pip() { PIP_DISABLE_PIP_VERSION_CHECK=1 "$venv/bin/python" -m pip -qq install "$@" </dev/null >&2; }

@@ -20,6 +20,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.setup import host
 from pgctl.setup.steps import Command, File, Keep, Step, systemctl
 
+_SHIPPED = Path(pgctl.__file__).parent / "setup/systemd"
 _UNITS = "/usr/local/lib/systemd/system"
 _PACKAGED_UNIT = "/usr/lib/systemd/system/pgctl-agent.service"
 _POLICY = {
@@ -61,17 +62,16 @@ class Installation(NamedTuple):
 
 def read(owner: str) -> Installation:
     """Inspects the running installation, whose agent is to run as `owner`, and changes nothing. Raises PgctlError."""
-    prefix = _prefix()
     with privileges.as_root():
+        prefix = _prefix()
         found = read_files(prefix)
         return found._replace(problems=tuple(_problems(prefix, owner))) if found.wanted else found
 
 
 def _prefix() -> Path:
-    """Returns the directory with the installation's bin and share. Outside a virtual environment it is not Python's own."""
-    with privileges.as_root():
-        above_package = (each for each in Path(pgctl.__file__).parents if os.path.exists(each / "bin/pgctl-agent"))
-        return Path(sys.prefix) if sys.prefix != sys.base_prefix else next(above_package, Path(sys.prefix))
+    """Returns the directory above the installation's bin. Outside a virtual environment it is not Python's own."""
+    above_package = (each for each in Path(pgctl.__file__).parents if os.path.exists(each / "bin/pgctl-agent"))
+    return Path(sys.prefix) if sys.prefix != sys.base_prefix else next(above_package, Path(sys.prefix))
 
 
 def read_files(prefix: Path, root: str = "") -> Installation:
@@ -80,15 +80,13 @@ def read_files(prefix: Path, root: str = "") -> Installation:
         f"{_UNITS}/{unit.name}" for unit in Path(root + _UNITS).glob("pgctl-*") if unit.suffix in (".service", ".path")
     ]
     present = {path: text for path in (*places, *_POLICY.values()) if (text := host.text_of(root + path)) is not None}
-    shipped = prefix / "share/pgctl/systemd"
-    if not os.path.isdir(shipped):
-        is_packaged = os.path.exists(root + _PACKAGED_UNIT)
-        return Installation({}, present, () if is_packaged else (f"the installation of pgctl lacks {shipped}",))
-    texts = {f"{_UNITS}/{unit.name}": _unit_for(prefix, unit) for unit in sorted(shipped.glob("pgctl-*"))}
+    if os.path.exists(root + _PACKAGED_UNIT):  # a package serves the host, whichever installation is running
+        return Installation({}, present)
+    texts = {f"{_UNITS}/{unit.name}": _unit_for(prefix, unit) for unit in sorted(_SHIPPED.glob("pgctl-*"))}
     texts[f"{_UNITS}/{_REFRESH}"] = _REFRESH_TEXT.format(python=_quoted(sys.executable))
     for name, path in _POLICY.items():
         if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
-            texts[path] = host.required_text(f"{shipped}/{name}")
+            texts[path] = host.required_text(f"{_SHIPPED}/policy/{name}")
     heading = f"{_MARK}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
     return Installation({path: heading + text for path, text in texts.items()}, present)
 
@@ -150,7 +148,7 @@ def main() -> int:
         if os.geteuid() != 0:
             raise PgctlError("only root can write the units", hint="Run it by sudo.")
         found = read_files(_prefix())
-        if steps(found) or found.problems:
+        if steps(found):
             for problem, fix in obstacles(read(layout.owner)):
                 raise PgctlError(problem, hint=fix)
             host.Worker(layout).run(steps(found))

@@ -16,7 +16,7 @@ from tests.checks.source import ROOT
 
 FOLDERS = ("completion", "monitoring", "systemd")
 IN_A_CHECKOUT = "pgctl.zsh"  # sources the file that is installed
-FILES = (path.relative_to(ROOT) for folder in FOLDERS for path in (ROOT / folder).rglob("*") if path.is_file())
+FILES = (path.relative_to(ROOT) for folder in FOLDERS for path in (ROOT / folder).iterdir() if path.is_file())
 INSTALLED = [Path("docs/pgctl.1"), *(path for path in FILES if path.name != IN_A_CHECKOUT)]
 BUILD = "import sys; from scripts import build_backend as b; out = sys.argv[1]; b.build_sdist(out); b.build_wheel(out)"
 
@@ -27,9 +27,10 @@ def test_wheel_and_sdist_hold_every_file_that_is_installed(tmp_path: Path) -> No
     (wheel,), (sdist,) = (list(tmp_path.glob(each)) for each in ("*.whl", "*.tar.gz"))
     names = zipfile.ZipFile(wheel).namelist()
     read = ("pgctl/agent/api/ui/*", "pgctl/cli/commands/tools/shells/*", "pgctl/config/*.yaml")
+    read += ("pgctl/setup/systemd/pgctl-*", "pgctl/setup/systemd/policy/*")
     assert {str(path.relative_to(ROOT)) for files in read for path in ROOT.glob(files)} <= set(names)
     installed = [Path(name) for name in names if ".data/data/" in name]
-    assert {path.name for path in installed} == {path.name for path in INSTALLED}
+    assert sorted(path.name for path in installed) == sorted(path.name for path in INSTALLED)
     with tarfile.open(sdist) as archive:
         packed = {Path(*Path(name).parts[1:]) for name in archive.getnames()}
         project = archive.extractfile(f"{sdist.name.removesuffix('.tar.gz')}/pyproject.toml").read().decode()

@@ -12,7 +12,7 @@ INSTALL = "rpm --upgrade --nodeps"
 
 
 def boot(hosts, count=3, packages=""):
-    """Boots new hosts with these further packages of Debian. firewalld runs with all ports closed, and there is no server."""
+    """Boots new hosts with these further packages of Debian. firewalld blocks all ports, and there is no server."""
     package = script("PGCTL_TARGET=el9-$(dpkg --print-architecture) scripts/hosts-deb.sh")
     python = Path(script("scripts/program.sh python 3.12")).parent
     hosts.boot_bare(count)

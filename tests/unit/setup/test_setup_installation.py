@@ -1,7 +1,5 @@
-"""The units and rules that an installation by pip, pipx or uv gets. The tests' own environment is such an installation."""
+"""The units and rules that an installation by pip, pipx or uv gets."""
 
-import shutil
-import sys
 from pathlib import Path
 
 import pytest
@@ -16,7 +14,6 @@ AGENT = f"{UNITS}/pgctl-agent.service"
 
 @pytest.fixture
 def prefix(tmp_path):
-    shutil.copytree(f"{sys.prefix}/share/pgctl", tmp_path / "100% mine/share/pgctl")
     return tmp_path / "100% mine"
 
 
@@ -43,11 +40,11 @@ def test_every_unit_is_written_and_runs_this_installation(prefix):
 def test_after_an_upgrade_only_what_differs_is_written_or_removed(prefix):
     put(prefix, {**read(prefix).wanted, f"{UNITS}/pgctl-mine.service": "[Unit]\n"})
     assert installation.steps(read(prefix)) == ()
-    (prefix / "share/pgctl/systemd/pgctl-agent.service").write_text("later\n")
-    (prefix / "share/pgctl/systemd/pgctl-watchdog.service").unlink()
+    earlier = "# Written by pgctl 0.9.0\n[Unit]\n"
+    put(prefix, {AGENT: earlier, f"{UNITS}/pgctl-former.service": earlier})
     removal, file, reload, _ = installation.steps(read(prefix))
-    assert removal.words == ("rm", "-f", f"{UNITS}/pgctl-watchdog.service")
-    assert file.path == AGENT and file.text.endswith("\nlater\n")
+    assert removal.words == ("rm", "-f", f"{UNITS}/pgctl-former.service")
+    assert file.path == AGENT and "ExecStart=" in file.text
     assert reload == systemctl("daemon-reload")
 
 
@@ -60,12 +57,5 @@ def test_a_unit_that_was_copied_by_hand_is_kept_first(prefix):
 def test_a_package_removes_the_written_files_that_would_hide_its_own(prefix):
     written = read(prefix).wanted
     put(prefix, {**written, "/usr/lib/systemd/system/pgctl-agent.service": "[Unit]\n"})
-    shutil.rmtree(prefix / "share")
     assert set(installation.steps(read(prefix))[:-2]) == {Command(("rm", "-f", path), root=True) for path in written}
     assert not list(installation.obstacles(read(prefix)))
-
-
-def test_an_installation_without_any_units_is_an_obstacle(prefix):
-    shutil.rmtree(prefix / "share")
-    ((problem, fix),) = installation.obstacles(read(prefix))
-    assert problem.endswith("share/pgctl/systemd") and "-m venv" in fix
