@@ -31,32 +31,13 @@ from pgctl.ha.types.effects import ReadServer, ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.primitives.errors import PgctlError
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Backoff, Instant, Seconds
 
 log = logging.getLogger(__name__)
 
 _MOST_CYCLES_A_SECOND = 20
-_SHORTEST_BACKOFF = 0.05
-_LONGEST_BACKOFF = 1.0
-
-
-class Backoff:
-    """The loop does not wait after the first failed cycle. After the second it waits 50 ms, and doubles that up to 1 s."""
-
-    def __init__(self) -> None:
-        self._failures = 0
-
-    def failed(self) -> float:
-        """Counts a failed cycle, and returns the seconds to wait before the next one."""
-        self._failures += 1
-        if self._failures == 1:
-            return 0.0
-        doublings = min(self._failures - 2, 10)
-        return min(_LONGEST_BACKOFF, _SHORTEST_BACKOFF * 2.0**doublings)
-
-    def worked(self) -> None:
-        """Forgets the failures, because a cycle has succeeded."""
-        self._failures = 0
+_BACKOFF = Backoff(0.05, 1.0)
+"""It begins with the second failed cycle in a row."""
 
 
 class Loop:
@@ -84,7 +65,7 @@ class Loop:
         self._last_cycle_ended_at = services.clock.now()
         self._has_completed_cycle = False
         self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
-        self._backoff = Backoff()
+        self._failures = 0
         self._wake_at = Instant(0)
         """The next cycle starts at this time, unless the loop is woken earlier."""
         self._not_before = Instant(0)
@@ -143,7 +124,7 @@ class Loop:
             self._plan_next_cycle(result, ended_at)
         except Exception as error:  # noqa: BLE001 - the loop survives any error; without progress the lease ends
             self._log_unexpected(error)
-            self._back_off(self._services.clock.now(), at_least=_SHORTEST_BACKOFF)
+            self._back_off(self._services.clock.now(), at_least=_BACKOFF.first)
 
     # --- between cycles -----------------------------------------------------------------------------------------------
 
@@ -276,7 +257,7 @@ class Loop:
         decision = result.decision
         self._watched_view = replace(result.view, memory=decision.memory) if decision.watch_server else None
         if result.failure is None:
-            self._backoff.worked()
+            self._failures = 0
             self._not_before = now
             self._wake_at = decision.wake_at
         else:
@@ -293,7 +274,8 @@ class Loop:
 
     def _back_off(self, now: Instant, at_least: float = 0.0) -> None:
         """Plans the cycle that follows a failed one. No wakeup can bring it forward."""
-        self._not_before = Instant(now + max(at_least, self._backoff.failed()))
+        self._not_before = Instant(now + max(at_least, _BACKOFF.after(self._failures)))
+        self._failures += 1
         self._wake_at = self._not_before
 
     def _log_unexpected(self, error: Exception) -> None:

@@ -15,11 +15,11 @@ from pgctl.model import health
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.settings import Settings
-from pgctl.primitives.units import show_span
+from pgctl.primitives.units import Backoff, show_span
 
 _SUNDAY = 3 * 86400
 """The first one after the beginning of 1970."""
-_FIRST_PAUSE, _LONGEST_PAUSE = 60, 3600
+_BACKOFF = Backoff(60.0, 3600.0)
 _STUCK_AFTER = 3600
 GIVEN_UP_AFTER = 6 * 3600
 """Seconds without progress after which a run is reported, and after which it has failed."""
@@ -40,7 +40,7 @@ def backup_due(state: RepositoryState, settings: Settings, now: float) -> str:
     """The kind of backup that the leader is to begin, given that it runs none; else empty."""
     wanted = stronger(state.requested, state.running.kind if state.running else "")
     failed = state.last_attempt if state.last_attempt is not None and state.last_attempt.error else None
-    pause = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(failed.failures - 1, 10)) if failed else 0
+    pause = _BACKOFF.after(failed.failures) if failed else 0
     if not wanted and (not state.checked_at or state.repository_error or (failed and 0 <= now - failed.ended < pause)):
         return ""
     last = state.last_backup

@@ -5,12 +5,12 @@ Each pause has random jitter, so that members that failed together do not retry 
 
 import random
 from collections.abc import Callable, Iterator
+from itertools import count
 
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Backoff, Seconds
 
-_FIRST = 0.1
-_LONGEST = 1.0
+_BACKOFF = Backoff(0.1, 1.0)
 _JITTER = 0.8
 _LEAST = 0.1
 """The least time for another attempt. With less it would time out, and hide why the last one failed."""
@@ -22,12 +22,10 @@ def attempts(budget: Seconds, clock: Clock, chance: Callable[[], float] = random
     At least one attempt is made. `chance` returns a number from 0 to 1.
     """
     deadline = clock.now() + budget
-    pause = _FIRST
     yield budget
-    while True:
-        clock.sleep(Seconds(min(pause * (1 + _JITTER * chance()), deadline - clock.now())))
+    for failures in count(1):
+        clock.sleep(Seconds(min(_BACKOFF.after(failures) * (1 + _JITTER * chance()), deadline - clock.now())))
         left = deadline - clock.now()
         if left < _LEAST:
             return
         yield Seconds(left)
-        pause = min(pause * 2, _LONGEST)

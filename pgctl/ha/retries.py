@@ -5,7 +5,7 @@ from typing import NamedTuple
 from pgctl.ha.types.jobs import Clone, CopySlots, Job, Owns, Rebuild, Rewind, StartStandby, Stop
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.server import Phase
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Backoff, Instant
 
 LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 30.0
 """Seconds between two attempts, in the end. A standby can wait: clients have a primary meanwhile."""
@@ -75,7 +75,7 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
     if ended.not_begun and job.request_id and view.follows:  # the standby is sound, and nothing is tried again
         return found._replace(last_failure=ended.message)
     if ended.not_begun:  # it says nothing of this member's data
-        again = Instant(view.now + min(LONGEST_WAIT, NOT_BEGUN_WAIT * 2 ** min(found.not_begun, 8)))
+        again = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(found.not_begun + 1))
         return found._replace(not_begun=found.not_begun + 1, last_failure=ended.message, retry_at=again)
     failures = found.start_failures + 1
     again = Instant(view.now + _wait_after(view, job, failures))
@@ -88,5 +88,5 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
 def _wait_after(view: View, job: Job, failures: int) -> float:
     """Seconds until the next attempt, twice as long each time."""
     longest = LONGEST_WAIT_OF_STANDBY if view.another_leads and isinstance(job, StartStandby) else LONGEST_WAIT
-    unit = 1.0 if isinstance(job, Rewind) else 0.25  # its few attempts should outlast a passing cause
-    return float(min(longest, unit * 2 ** min(failures, 8)))
+    first = 2.0 if isinstance(job, Rewind) else 0.5  # its few attempts should outlast a passing cause
+    return Backoff(first, longest).after(failures)

@@ -7,7 +7,7 @@ import math
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import NewType
+from typing import NamedTuple, NewType
 
 Seconds = NewType("Seconds", float)
 """A duration."""
@@ -39,6 +39,17 @@ _SPOKEN_TIME = {
 _DURATION_PART = r"(\d+(?:\.\d+)?|an?\b)\s*([a-z]+)\s*"
 """A number and its unit. A duration has one or more of them, as in `1h30m`."""
 _NUMBER = re.compile(r"\s*([-+]?)(0[xX][0-9a-fA-F]+|\d+\.?\d*(?:[eE][-+]?\d+)?|\.\d+)\s*([A-Za-z]*)\s*\Z")
+
+
+class Backoff(NamedTuple):
+    """The pause after a failure is `first` seconds. Each further failure doubles it, up to `longest`."""
+
+    first: float
+    longest: float
+
+    def after(self, failures: int) -> float:
+        """Returns the seconds to wait after so many failures in a row."""
+        return min(self.longest, self.first * 2.0 ** min(failures - 1, 32)) if failures > 0 else 0.0
 
 
 def _split(text: str) -> tuple[float, str]:

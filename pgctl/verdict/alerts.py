@@ -22,6 +22,7 @@ from pgctl.model.events import Event
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
+from pgctl.primitives.units import Backoff
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading, Severity, own_fields
@@ -34,8 +35,7 @@ BETTER_FOR = 60.0
 """A recovery is reported once it has lasted this many seconds."""
 RELAPSE = 900.0
 """If a trouble returns within this many seconds of a recovery, the next recovery must last as long. This stops flapping."""
-_FIRST_RETRY_WAIT = 5.0
-_LONGEST_RETRY_WAIT = 300.0
+_BACKOFF = Backoff(5.0, 300.0)
 _MOST_FINDINGS = 5
 _NEW_CLUSTER_FOR = 120.0
 """A cluster counts as new for this many seconds: nothing can have been reported before its agents started."""
@@ -59,7 +59,7 @@ class Alerting(NamedTuple):
     failure: str = ""
     """If this member's last delivery failed, this says why."""
     retry_at: float = 0.0
-    retry_after: float = 0.0
+    failures: int = 0
     worse_since: float | None = None
     better_since: float | None = None
     recovered_at: float | None = None
@@ -149,8 +149,8 @@ def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
 
 def failed(state: Alerting, why: str, now: float) -> Alerting:
     """Returns this member's state after a failed delivery. The alert stays due, and another member may become the sender."""
-    wait = min(_LONGEST_RETRY_WAIT, max(_FIRST_RETRY_WAIT, 2 * state.retry_after))
-    return state._replace(failure=why, retry_at=now + wait, retry_after=wait)
+    failures = state.failures + 1
+    return state._replace(failure=why, retry_at=now + _BACKOFF.after(failures), failures=failures)
 
 
 def trial(me: str, reading: Reading) -> Alert:

@@ -13,6 +13,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -68,8 +69,8 @@ class Watch:
         """Whether the next attempt is due. The pause after each is twice the one before."""
         if instance.clock.now() < self._due:
             return False
-        self._due = instance.after(min(_LONGEST_PAUSE, 2.0 ** min(self._failures, 10)))
         self._failures += 1
+        self._due = instance.after(Backoff(1.0, _LONGEST_PAUSE).after(self._failures))
         return True
 
 

@@ -24,7 +24,7 @@ from pgctl.model import health, sync_eligibility
 from pgctl.model.data_assessment import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import Backoff, show_seconds
 
 MAX_REBUILDS = 3
 MAX_REWINDS = 3
@@ -120,7 +120,7 @@ def _why_no_rebuild(view: View) -> str | None:
 
 def _wait_after(failures: int) -> float:
     """Returns the seconds until a failing repair is tried again. The cause may be on the source, and may pass."""
-    return min(600.0, 10.0 * 2.0 ** min(failures - 1, 8)) if failures else 0.0
+    return Backoff(10.0, 600.0).after(failures)
 
 
 def _show_refusals(view: View) -> str:

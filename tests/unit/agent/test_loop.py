@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from pgctl.agent import cycle_log
-from pgctl.agent.loop import Backoff
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import Answer, EffectOutcome
@@ -128,10 +127,15 @@ def test_a_cycle_cut_short_is_progress_and_is_tried_again(agent: LoopingAgent) -
 
 
 def test_backoff_doubles_to_a_second_and_starts_again() -> None:
-    backoff = Backoff()
-    assert [backoff.failed() for _ in range(8)] == [0.0, 0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
-    backoff.worked()
-    assert backoff.failed() == 0.0
+    agent = LoopingAgent(FakeClock())
+
+    def pause_after_failure():
+        agent.loop._back_off(0.0)
+        return agent.loop._not_before
+
+    assert [pause_after_failure() for _ in range(8)] == [0.0, 0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
+    agent.loop.turn()
+    assert pause_after_failure() == 0.0
 
 
 def test_a_fence_that_died_is_put_up_again(agent: LoopingAgent) -> None:
