@@ -25,6 +25,7 @@ from typing import Any
 from bench import report
 from bench.crowd import Crowd
 from pgctl.agent.shared.lease import SharedLease
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher
 from pgctl.config.sections import StoreSection
@@ -90,8 +91,9 @@ class PgctlMember:
             tick=lambda: None, move=lambda *_: None, set_lease=lambda *_: None, lead_duration=lambda ttl: ttl, open=False
         )
         bell: Any = self.bell
-        self._renewer = LeaseRenewer(self.store, self._lease, guards, guards, guards, bell, CLOCK, SETTINGS)
-        self._watcher = StoreWatcher(self.store, bell, CLOCK)
+        services: Any = SimpleNamespace(store=self.store, lease=self._lease, clock=CLOCK, wakeup=bell)
+        self._renewer = LeaseRenewer(services, guards, guards, SETTINGS)
+        self._watcher = StoreWatcher(self.store, bell)
 
     def begin(self) -> None:
         ttl = Seconds(SETTINGS.ttl)
@@ -101,14 +103,17 @@ class PgctlMember:
             assert isinstance(taken, Applied) and taken.deadline
             self._lease.hold(taken.deadline, SETTINGS.margin)
         self._renewer.start()
-        self._watcher.start()
+        tasks = Tasks(CLOCK)
+        tasks.pool.close()  # one process plays hundreds of members, which need no spare threads
+        tasks.start([self._watcher.task])
+        tasks.follow(None)
 
     def cycle(self) -> None:
         cluster = self.store.read(budget=SOON)
         now = CLOCK.now()
         self._renewer.note_progress(LoopProgress(SETTINGS, now, now))
         known = frozenset(member.name for member in cluster.members)
-        self._watcher.await_changes(AwaitedChanges(self.store.revision, known, own_name=self._name))
+        self._watcher.awaited = AwaitedChanges(self.store.revision, known, own_name=self._name)
 
 
 class PatroniMember:

@@ -22,6 +22,7 @@ import pytest
 
 from bench import counting, report
 from bench.counting import TlsEnds
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher
 from pgctl.config.sections import StoreSection
@@ -133,12 +134,14 @@ def _wakes(backend: Backend, count: int) -> tuple[list[float], list[float]]:
     """Seconds from sending each of `count` changes until its answer, and until another member's agent wakes."""
     wakeup, clock = _Stamped(), SystemClock()
     store, other = ClusterStore(backend.open(), backend.scope), backend.open()
-    watcher = StoreWatcher(store, wakeup, clock)
+    watcher = StoreWatcher(store, wakeup)
+    tasks = Tasks(clock)
     writes, wakes = [], []
     other.put("config", "{}", budget=_SOON)
     store.read(budget=_SOON)
-    watcher.await_changes(AwaitedChanges(store.revision))
-    watcher.start()
+    watcher.awaited = AwaitedChanges(store.revision)
+    tasks.start([watcher.task])
+    tasks.follow(None)
     for number in range(-5, count):
         clock.sleep(Seconds(0.05 + 0.1 * random.random()))
         wakeup.clear()
@@ -149,8 +152,9 @@ def _wakes(backend: Backend, count: int) -> tuple[list[float], list[float]]:
         if number >= 0:  # the first ones are for connections to be made
             writes.append(answered - sent)
             wakes.append(wakeup.at - sent if wakeup.at else _SOON)
+    tasks.stop()
     store.close()
-    watcher.stop(_SOON)
+    tasks.wait(_SOON)
     return writes, wakes
 
 

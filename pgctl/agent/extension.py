@@ -5,8 +5,10 @@ from dataclasses import dataclass, field
 
 from pgctl.agent.api.validation.request import Routes
 from pgctl.agent.commands.execute import Act
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
 from pgctl.agent.workers.job_kinds.table import JobFunctions
-from pgctl.agent.workers.long_commands import Answer, LongCommands
+from pgctl.agent.workers.long_commands import Answer
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.server.state import Completion
 
@@ -24,8 +26,8 @@ class Extension:
     probes: tuple[Completion, ...] = ()
     cleanups: tuple[Callable[[Instance], object], ...] = ()
     """They repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
-    periodic: tuple[Callable[[LongCommands, Callable[[], bool]], None], ...] = ()
-    """Each starts its periodic work. The second argument says whether this member holds the leader lock."""
+    tasks: tuple[Callable[[SharedServices], Iterable[Task]], ...] = ()
+    """Each returns rows for the table of tasks. It is called once, before the first cycle."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """By their name in create_replica_methods."""
 
@@ -41,7 +43,7 @@ def combined(extensions: Iterable[Extension]) -> Extension:
             {**both.long_commands, **each.long_commands},
             both.probes + each.probes,
             both.cleanups + each.cleanups,
-            both.periodic + each.periodic,
+            both.tasks + each.tasks,
             {**both.clone_methods, **each.clone_methods},
         )
     return both

@@ -1,4 +1,4 @@
-"""Inspects the server and probes the proxies, in a thread of its own, and publishes what it finds."""
+"""Inspects the server and probes the proxies, and publishes what it finds."""
 
 import threading
 

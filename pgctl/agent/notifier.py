@@ -1,4 +1,4 @@
-"""Polls the cluster and delivers its alerts, in a thread of its own. `verdict.alerts` decides what is sent, and by whom."""
+"""Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
 
 import logging
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from pgctl.agent.api import overview
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values.setting_types import Notify
@@ -28,7 +28,7 @@ _ANSWER_WITHIN = Seconds(1.0)
 _DELIVER_WITHIN = Seconds(10.0)
 
 
-def is_needed(view: View) -> bool:
+def _is_needed(view: View) -> bool:
     """Returns whether the setting `notify` is set, or may be: until the DCS has been read, that is unknown."""
     return view.settings.notify is not None or view.last_read is None
 
@@ -37,6 +37,7 @@ class Notifier:
     """Does nothing while the setting `notify` is absent."""
 
     def __init__(self, services: SharedServices) -> None:
+        self.task = Task("alerts", self.poll, POLL_EVERY, condition=_is_needed, delay=POLL_EVERY)
         self._services = services
         self._members = Members(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
@@ -90,7 +91,7 @@ class Notifier:
                 self._state = alerts.failed(self._state, str(error), services.clock.now())
                 log.warning("an alert was not delivered, and will be tried again  event=%s why=%s", alert.kind, error)
 
-    def test(self, _runner: LongCommands, _command: Command) -> Mapping[str, object]:
+    def test(self, _services: SharedServices, _command: Command) -> Mapping[str, object]:
         """Sends a test alert the way a real one goes, and returns what the receivers answered. Raises PgctlError."""
         services = self._services
         target = services.published_state.last_view.settings.notify

@@ -1,8 +1,8 @@
 """Constructs the agent's parts, starts them in order, runs the loop, and stops them.
 
 The order of the start: the run directory and the fence, which guards a server that the previous agent left; that agent's
-promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the DCS
-watcher; the loop. They stop in reverse order.
+promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the
+tasks; the loop. They stop in reverse order.
 """
 
 import logging
@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, inspector, leadership, notifier, reload, shutdown, this_host
+from pgctl.agent import exit_switchover, extension, inspector, leadership, reload, shutdown, this_host
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
@@ -26,6 +26,8 @@ from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
+from pgctl.agent.shared.services import OwnConfiguration
+from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
 from pgctl.agent.workers import analyzer, prewarm, reinit_check, removed_members, stop_server
@@ -35,7 +37,7 @@ from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
-from pgctl.agent.workers.long_commands import LongCommands, OwnConfiguration
+from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.agent.workers.poolers import BALANCERS_WITHIN, PoolerWorker
 from pgctl.agent.workers.prober import Prober
 from pgctl.agent.workers.store_watcher import StoreWatcher
@@ -58,21 +60,17 @@ from pgctl.primitives.errors import (
     StoreUnreachable,
     explained,
 )
+from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 
 log = logging.getLogger(__name__)
 
+FEATURES = extension.combined(features.load("agent.extension", "EXTENSION"))
 
-def _start_inspector(runner: LongCommands, _leads: Callable[[], bool]) -> None:
-    runner.repeat(inspector.EVERY, inspector.Inspector(runner.services).poll)
-
-
-FEATURES = extension.combined(
-    (*features.load("agent.extension", "EXTENSION"), extension.Extension(periodic=(_start_inspector, analyzer.start)))
-)
-
+_SPARE_THREADS = 4
+"""The loop keeps so many, which is enough to call two members at once."""
 _NAME_CHECK = Seconds(3.0)
 _STORE_TRIAL = 2.0
 """Seconds that the DCS has to accept new credentials."""
@@ -112,7 +110,6 @@ class Agent:
                 schema.REINITIALIZE_CHECK: reinit_check.check,
                 **extensions.long_commands,
             },
-            OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
         )
         self._executor = CommandExecutor(
             services,
@@ -146,11 +143,16 @@ class Agent:
         configuration, section = self._configuration, self._configuration.agent
         clock, server, fence = platform.clock, platform.server, platform.fence
         store = ClusterStore(platform.store, section.scope, settings)
-        poolers = PoolerWorker(server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads))
+        tasks = Tasks(clock)
+        poolers = PoolerWorker(
+            server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads), tasks.pool
+        )
         wakeup = Wakeup()
         lease = SharedLease()
         promise = SharedPromise(lease, platform.promise_file, lambda: fence.armed)
-        published_state = PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, platform.serves)
+        published_state = PublishedState(
+            section.scope, host, clock.now(), clock.wall(), lease, promise, tasks, platform.serves
+        )
         steps = Steps(
             server,
             poolers,
@@ -173,12 +175,14 @@ class Agent:
             lease,
             promise,
             published_state,
+            tasks,
+            OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
             fence,
             platform.watchdog,
-            Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout),
-            LogicalSlotWorker(server.maintain_logical_slots),
+            Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout, tasks.pool),
+            LogicalSlotWorker(server.maintain_logical_slots, tasks),
             poolers,
-            Prober(server.configured, clock, wakeup.set),
+            Prober(server.configured, clock, wakeup.set, tasks),
             HostWatch(
                 clock,
                 wakeup.set,
@@ -207,6 +211,7 @@ class Agent:
 
     def live(self) -> str:
         """All of `run` that follows once the data directory is locked and the fence has started."""
+        Pool(_SPARE_THREADS).reserve()
         self.services.promise.load(self.services.clock.now())
         self.services.server.recover_interrupted_clone()
         for clean_up in self._extensions.cleanups:
@@ -216,18 +221,25 @@ class Agent:
             self._refuse_duplicate_name(cluster)
             exit_switchover.withdraw(self.services, cluster)
         self._rest.start()
-        self._watcher.start()
-        self.services.hosts.start()
-        for start in self._extensions.periodic:
-            start(self._long_commands, lambda: self.services.lease.read().held)
-        self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll, needed=notifier.is_needed)
-        if self._configuration.store.kind == "kubernetes":
-            self._long_commands.repeat(removed_members.EVERY, removed_members.RemovedMembers(self.services).poll)
+        self.services.tasks.start(self._tasks())
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
         self._end(orderly=not reason)
         return reason
+
+    def _tasks(self) -> list[Task]:
+        """Returns the table of tasks: those of the core, then those of each feature."""
+        services = self.services
+        return [
+            self._watcher.task,
+            services.hosts.task(services.tasks.stopped),
+            Task("inspection", inspector.Inspector(services).poll, inspector.EVERY, delay=inspector.EVERY),
+            self._notifier.task,
+            analyzer.Analyzer(services).task,
+            *removed_members.tasks(services),
+            *(task for tasks_of in self._extensions.tasks for task in tasks_of(services)),
+        ]
 
     def reload(self) -> tuple[str, ...]:
         """Reads the configuration again, and applies all that a running agent can apply.
@@ -340,11 +352,10 @@ class Agent:
         if orderly:
             shutdown.shut_down(self.services, self.driver, self._lease_renewer)
         self._lease_renewer.stop(Seconds(3.0))
-        self.services.hosts.stop(Seconds(1.0))
-        self.services.logical_slots.stop(Seconds(1.0))
-        self._long_commands.stop(Seconds(5.0))
-        self.services.store.close()
-        self._watcher.stop(Seconds(3.0))
+        self.services.tasks.stop()
+        self.services.tasks.wait(Seconds(5.0), but=self._watcher.task.name)
+        self.services.store.close()  # which ends the watch
+        self.services.tasks.wait(Seconds(3.0))
         self.services.server.close()
 
 

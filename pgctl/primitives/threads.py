@@ -1,33 +1,32 @@
-"""Runs a call in another thread, so that its caller can stop waiting for it.
+"""Runs a call in another thread, so that its caller can do something else, or stop waiting for it.
 
-Invariant: a thread that has made a call needs no new thread for the next one, unless the first still runs. Each caller keeps
-its own helper threads for as long as it lives, and no other caller can take them. So lease renewal and cycle continue when
+The threads come from pools. A call never waits for another one: if no thread of the pool is idle, a new one is started.
+
+Invariant: nothing else can take the threads that a caller has reserved. So the lease renewal and the cycles continue when
 the process can start no more threads.
 """
 
 import os
 import queue
 import threading
-import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Generic, TypeVar
 
 R_co = TypeVar("R_co", covariant=True)
 
-_MOST_IDLE = 8
-"""Helpers that one caller keeps."""
-
 
 class Call(Generic[R_co]):
-    """Work that has begun in a helper of the calling thread."""
+    """A call begins at once, in a thread of `pool`. The default is the pool of the calling thread."""
 
-    def __init__(self, work: Callable[[], R_co], name: str, helper: "_Helper | None" = None) -> None:
-        """Raises RuntimeError if no helper is idle and none can be started."""
+    def __init__(self, work: Callable[[], R_co], name: str, pool: "Pool | None" = None) -> None:
+        """Raises RuntimeError if no thread is idle and none can be started."""
         self.ended = threading.Event()
-        self._work, self._name = work, name
+        self.name = name
+        self._work = work
         self._result: R_co
         self._error: BaseException | None = None
-        (helper or _own.helpers.idle()).take(self)
+        (pool or _own.pool).take(self)
 
     def result(self) -> R_co:
         """Returns what the work has returned, or raises its error. Call it after `ended`."""
@@ -35,78 +34,71 @@ class Call(Generic[R_co]):
             raise self._error
         return self._result
 
-    def run(self, helper: "_Helper") -> None:
-        """For the helper's thread."""
-        threading.current_thread().name = self._name
+    def run(self) -> None:
+        """Does the work, in the pool's thread."""
         try:
             self._result = self._work()
         except BaseException as error:  # noqa: BLE001 - `result` raises it in the caller's thread
             self._error = error
         del self._work
-        helper.busy = False  # first, so that the caller's next call finds it idle
-        self.ended.set()
 
 
-class _Helper:
-    """A thread that runs one call after the other."""
+_Inbox = queue.SimpleQueue[Call[object] | None]
 
-    def __init__(self) -> None:
-        self.busy = False
-        self._calls: queue.SimpleQueue[Call[object] | None] = queue.SimpleQueue()
-        threading.Thread(target=self._run, daemon=True).start()
+
+class Pool:
+    """A pool keeps up to `spare` idle threads, and lets the others end. The calls that its calls make use it too."""
+
+    def __init__(self, spare: int) -> None:
+        self._spare = spare
+        self._idle: list[_Inbox] = []
+
+    def fill(self) -> None:
+        """Starts the spare threads, so that they are there when no more can be started. Raises RuntimeError."""
+        while len(self._idle) < self._spare:
+            self._idle.append(self._start_thread())
+
+    def reserve(self) -> None:
+        """Makes this the pool of the calling thread."""
+        _own.pool = self
 
     def take(self, call: Call[object]) -> None:
-        self.busy = True
-        self._calls.put(call)
+        """Hands the call to a thread. Raises RuntimeError."""
+        try:
+            inbox = self._idle.pop()
+        except IndexError:
+            inbox = self._start_thread()
+        inbox.put(call)
 
-    def dismiss(self) -> None:
-        """Ends the thread after its current call."""
-        self._calls.put(None)
+    def close(self) -> None:
+        """Lets the idle threads end, and each of the others after its call."""
+        self._spare = 0
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().put(None)
 
-    def _run(self) -> None:
-        while call := self._calls.get():
-            call.run(self)
-            del call  # an idle helper keeps no result alive
+    def _start_thread(self) -> _Inbox:
+        inbox = _Inbox()
+        threading.Thread(target=self._serve, args=(inbox,), daemon=True).start()
+        return inbox
 
-
-class OwnThread:
-    """A thread for one kind of work that may never end. It starts at once, so that it is there when no more can start."""
-
-    def __init__(self, name: str) -> None:
-        self._name, self._helper, self._lock = name, _Helper(), threading.Lock()
-        weakref.finalize(self, self._helper.dismiss)
-
-    def begin(self, work: Callable[[], R_co]) -> Call[R_co] | None:
-        """None while earlier work still runs. Any thread may call it."""
-        with self._lock:
-            return None if self._helper.busy else Call(work, self._name, self._helper)
-
-
-class _Helpers:
-    """The helpers of one thread. They end with it."""
-
-    def __init__(self) -> None:
-        self._all: list[_Helper] = []
-
-    def idle(self) -> _Helper:
-        """The oldest idle one, which has helpers of its own already; else a new one. Raises RuntimeError."""
-        idle = [each for each in self._all if not each.busy]
-        for surplus in idle[_MOST_IDLE:]:
-            self._all.remove(surplus)
-            surplus.dismiss()
-        if not idle:
-            self._all.append(_Helper())
-        return idle[0] if idle else self._all[-1]
-
-    def __del__(self) -> None:
-        for each in self._all:
-            each.dismiss()
+    def _serve(self, inbox: _Inbox) -> None:
+        self.reserve()
+        is_kept = True
+        while is_kept and (call := inbox.get()):
+            threading.current_thread().name = call.name
+            call.run()
+            is_kept = len(self._idle) < self._spare
+            if is_kept:
+                self._idle.append(inbox)  # before the call ends, so that the caller's next call finds this thread
+            call.ended.set()
+            del call  # an idle thread keeps no result alive
 
 
 class _Own(threading.local):
-    def __init__(self) -> None:
-        self.helpers = _Helpers()
+    pool = Pool(spare=4)
+    """It serves all threads that have reserved no pool, as those of the command line."""
 
 
 _own = _Own()
-os.register_at_fork(after_in_child=lambda: setattr(_own, "helpers", _Helpers()))  # threads do not survive a fork
+os.register_at_fork(after_in_child=lambda: setattr(_Own, "pool", Pool(spare=4)))  # threads do not survive a fork

@@ -88,8 +88,8 @@ RESTRICTED = (
     Restricted(
         ("threading.Thread", "threading.Timer", "concurrent", "_thread", "multiprocessing"),
         (
-            "agent/workers/*",
-            "agent/api/*",
+            "agent/workers/lease_renewal.py",
+            "agent/api/server.py",
             "cli/demo/supervisor.py",
             "dcs/kubernetes/watch.py",
             "primitives/threads.py",

@@ -11,6 +11,7 @@ READ_FIRST = (
     "agent/driver.py",
     "agent/leadership.py",
     "agent/loop.py",
+    "agent/shared/tasks.py",
     "ha/cycle.py",
     "ha/decide.py",
     "ha/early_loss.py",

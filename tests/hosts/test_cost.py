@@ -38,6 +38,16 @@ def measure_idle(hosts, title):
     totals = [sum(each.values()) for each in shares]
     report.row("agent and proxies", totals, unit="% of a core")
     report.fact("their mean", f"{statistics.mean(totals):.2f} % of a core")
+    threads = [statistics.median(of_agent(host, "Threads", samples=9)) for host in hosts]
+    report.fact("the agent's threads", ", ".join(map(str, threads)))
+    report.row("the agent's own memory", [of_agent(host, "RssAnon")[0] / 1024 for host in hosts], unit="MB")
+
+
+def of_agent(host, field, samples=1):
+    """Returns the values of a field of the agent's /proc/PID/status."""
+    status = "/proc/$(systemctl show --value -p MainPID pgctl-agent)/status"
+    lines = host.run(f"for each in $(seq {samples}); do grep {field}: {status}; sleep 0.2; done").splitlines()
+    return [int(line.split()[1]) for line in lines]
 
 
 def test_the_cost_of_idle_hosts_and_of_the_proxies_in_a_switchover(hosts):

@@ -19,7 +19,7 @@ from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.ha.types.view import View
 from pgctl.model.failsafe import Promise
 from pgctl.model.settings import Settings
-from tests.sim import network
+from tests.sim import network, task_model
 from tests.sim.dcs_model import MemberStore
 from tests.sim.fence_model import HostFence
 from tests.sim.local_server import LocalServer
@@ -83,7 +83,9 @@ class Agent:
         )
         modelled = {ReplayRepositories: lambda steps, job: node.world.repository.catch_up(node.server, steps, job)}
         jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs, **modelled}.items()}
-        extensions = replace(wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), periodic=node.periodic)
+        extensions = replace(
+            wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), tasks=task_model.OF_FEATURES
+        )
         self.real = wiring.Agent(configuration(node), None, {}, platform=platform, extensions=extensions)
         self.services = self.real.services
         self.observer.attach()

@@ -39,11 +39,9 @@ class RestServer:
         self.listens = False
 
     def start(self) -> None:
-        self.handler.start()
         self.listens = True
 
     def stop(self) -> None:
-        self.handler.stop()
         self.listens = False
 
     def serve(self, method: str, target: str, body: bytes | None, sender: str) -> Response:

@@ -66,8 +66,6 @@ class Node:
         self.promise_file = PromiseFile(self)
         self.agent: Agent | None = None
         self.scope = "sim"
-        self.periodic = ()
-        """The periodic work that its agent runs."""
         self.lives = 0
         """How many agents have started here."""
         self.postmaster_began = 0.0

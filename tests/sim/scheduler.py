@@ -196,14 +196,11 @@ class Thread:
         return not self._ended.is_set()
 
 
-class Helper:
-    """The thread in which a `primitives.threads.Call` runs."""
+def take(_pool: object, call: Any) -> None:
+    """Takes the place of `Pool.take`, and gives the call a simulated thread."""
 
-    busy = False
+    def work() -> None:
+        call.run()
+        call.ended.set()
 
-    def take(self, call: Any) -> None:
-        self.busy = True
-        getcurrent().process.spawn("helper", partial(call.run, self))
-
-    def dismiss(self) -> None:
-        pass
+    getcurrent().process.spawn(call.name, work)

@@ -24,7 +24,7 @@ from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
 from pgctl.primitives import threads
 from pgctl.upgrade.agent import jobs as upgrade_jobs
-from tests.sim import fence_model, local_server, network, scheduler, upgrade_model
+from tests.sim import fence_model, local_server, network, scheduler, task_model, upgrade_model
 from tests.sim.record_agents import UnexpectedError
 from tests.sim.world import World
 
@@ -39,8 +39,9 @@ THREADING = SimpleNamespace(
 
 def _of_threads() -> Iterator[tuple[Any, str, object]]:
     yield threads, "threading", THREADING
-    yield threads, "_Helper", scheduler.Helper
-    yield threads, "_own", SimpleNamespace(helpers=SimpleNamespace(idle=scheduler.Helper))
+    yield threads.Pool, "take", scheduler.take
+    yield threads.Pool, "fill", local_server.nothing
+    yield threads.Pool, "reserve", local_server.nothing
     for module in [module for name, module in sys.modules.items() if name.startswith("pgctl.agent.")]:
         for name, value in vars(module).items():
             if value is threading:
@@ -59,6 +60,7 @@ SUBSTITUTES = (
         for function in (*fence_model.SIGNALS, fence_model.now_ns)
         if hasattr(module, function.__name__)
     ),
+    *task_model.SUBSTITUTES,
     (wiring, "machine", SimpleNamespace(memory=lambda: 0)),
     (host_watch, "_half_open", network.ProbeSocket),
     (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),

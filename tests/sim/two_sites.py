@@ -98,7 +98,6 @@ class Site:
         self.hosts = [Node(self, f"{name[0]}{n + 1}", bootstrap={}, tags=Tags(), mutation=SOUND) for n in range(size)]
         for host in self.hosts:
             host.scope = name
-            host.periodic = (link.start,)
             host.server.version = 160000
         self.shared_store.listeners.append(self._changed)
 

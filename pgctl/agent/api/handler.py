@@ -25,7 +25,7 @@ from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.api.routes import HttpRequest
 from pgctl.agent.api.validation.request import AcceptedCommand, Refused, Routes
 from pgctl.agent.api.validation.table import ROUTES
-from pgctl.agent.api.waits import Lane, Steps, Turns
+from pgctl.agent.api.waits import Lanes, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
@@ -125,21 +125,11 @@ class RequestHandler:
         """When the server was last asked for its positions."""
         self._scraped: _Scrape | None = None
         self._handing_on = Turns(_HANDED_ON_AT_ONCE)
-        lanes = ("checks", "promises", "documents", "positions", "members", "catalogs", "trials", "dcs")
-        self._lanes = {name: Lane(name) for name in lanes}
-        self._lanes["handed on"] = Lane("handed on", _HANDED_ON_AT_ONCE)
-
-    def start(self) -> None:
-        for lane in self._lanes.values():
-            lane.start()
-
-    def stop(self) -> None:
-        for lane in self._lanes.values():
-            lane.stop()
+        self.lanes = Lanes({"handed on": _HANDED_ON_AT_ONCE})
 
     def _in(self, lane: str, work: Callable[[], T], within: float = _LONGEST) -> Steps[T]:
         """Raises Refused if the work is not done in time."""
-        return self._lanes[lane].run(work, Instant(self.clock.now() + within))
+        return self.lanes.run(lane, work, Instant(self.clock.now() + within))
 
     def identify(self, requester: Requester) -> Steps[Requester]:
         """Returns the requester with the grant of its access file, if it has one. Raises Refused unless that is valid."""

@@ -1,6 +1,6 @@
 """The REST server: one thread accepts clients, limits their number, and resumes each `connection` when its wait is over.
 
-Invariant: clients cannot use up what the agent needs to stay the leader. The server's threads all start with it, and
+Invariant: clients cannot use up what the agent needs to stay the leader. The server has a few threads of its own, and
 connections get at most half of the process's descriptors. If there are too many, the one that has been idle for longest is
 closed, so health checks always get through.
 """
@@ -98,7 +98,7 @@ class RestServer:
         if not self._sockets:
             self._epoll, self._wakeup = select.epoll(), Wakeup()
             self._epoll.register(self._wakeup, select.EPOLLIN)
-            self.handler.start()
+            self.handler.lanes.pool.fill()
             self._thread.start()
         self._sockets, done = sockets, threading.Event()
         self._post(partial(self._listen_on, sockets))
@@ -115,6 +115,7 @@ class RestServer:
     # --- the server's thread ----------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
+        self.handler.lanes.pool.reserve()
         while not self._stopped.is_set():
             try:
                 self._turn()
@@ -124,7 +125,7 @@ class RestServer:
         self._listen_on([])
         for connection in tuple(self.connections.values()):
             self._close(connection)
-        self.handler.stop()
+        self.handler.lanes.pool.close()
         self._epoll.close()
         with self._posting:
             self._wakeup.close()

@@ -6,6 +6,7 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.agent.shared.tasks import NEVER, TaskState
 from pgctl.ha import irreversible
 from pgctl.ha.failover import awaited, candidates, failsafe, serving
 from pgctl.ha.irreversible import Withheld
@@ -16,7 +17,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import diagnosis, events, holdups, inspection, partner
+from pgctl.model import diagnosis, events, holdups, inspection, partner, quotes
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
@@ -277,6 +278,23 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "overrides": list(view.server.overrides),
         "problems": list(member_key.problems(view)),
         "deeds": [events.to_mapping(event) for event in view.recall(OwnEvents).recent_events],
+        "tasks": [_task(state, now) for state in snapshot.tasks()],
+    }
+
+
+def _task(state: TaskState, now: Instant) -> dict[str, object]:
+    """Describes a task and its last run. A field is None if there is no such run."""
+    last = state.last
+    running_since = state.running_since
+    due_in = max(0.0, state.due_at - now)
+    return {
+        "name": state.task.name,
+        "running_s": None if running_since is None else round(now - running_since, 3),
+        "next_s": None if due_in == NEVER else round(due_in, 3),
+        "ended_ago_s": last and round(now - last.ended_at, 3),
+        "took_s": last and round(last.ended_at - last.began_at, 3),
+        "failures": last.failures if last else 0,
+        "error": quotes.clean(str(last.error)) if last and last.error else None,
     }
 
 

@@ -1,14 +1,17 @@
 """How a request waits without a thread: its code is a generator that yields a `Wait`, and the server resumes it.
 
-Work that may block goes to a `Lane`, which has a fixed number of threads. So no client makes the REST server start one.
+Work that may block goes to one of a few `Lanes`. So the number of threads does not grow with that of the clients.
 """
 
 import threading
-from collections.abc import Callable, Generator
+from collections import Counter
+from collections.abc import Callable, Generator, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
 from pgctl.agent.api.validation.request import Refused
+from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Instant
 
 T = TypeVar("T")
@@ -67,58 +70,67 @@ class Turns:
             resume()
 
 
-class Lane:
-    """Threads for one kind of work, which is done in order. Work whose client has gone is not begun."""
+class Lanes:
+    """Each lane does one kind of work, in order, and has a thread only meanwhile. Work whose client has gone is not begun.
 
-    def __init__(self, name: str, threads: int = 1) -> None:
-        self._threads = [threading.Thread(target=self._serve, name=f"rest {name}", daemon=True) for _ in range(threads)]
-        self._waiting: dict[object, Callable[[], None]] = {}
-        self._changed = threading.Condition()
-        self._stopped = False
+    `widths` names the lanes that do more than one piece of work at a time.
+    """
 
-    def start(self) -> None:
-        for each in self._threads:
-            each.start()
+    def __init__(self, widths: Mapping[str, int]) -> None:
+        self.pool = Pool(spare=3)
+        self._widths = widths
+        self._waiting: dict[object, tuple[str, Callable[[], None]]] = {}
+        self._running: Counter[str] = Counter()
+        self._threads = 0
+        self._lock = threading.Lock()
 
-    def stop(self) -> None:
-        """The threads end after their current work."""
-        with self._changed:
-            self._stopped = True
-            self._changed.notify_all()
-
-    def run(self, work: Callable[[], T], until: Instant) -> Steps[T]:
+    def run(self, lane: str, work: Callable[[], T], until: Instant) -> Steps[T]:
         """Returns the result of `work`, or raises its error. Raises Refused at `until`."""
         key = object()
 
         def begin(deliver: Callable[[tuple[T] | Exception], None]) -> None:
-            with self._changed:
-                self._waiting[key] = lambda: deliver(_outcome(work))
-                self._changed.notify()
+            # If no thread can be started, that of another lane takes the work when it is done with its own.
+            with self._lock, suppress(RuntimeError):
+                self._waiting[key] = lane, lambda: deliver(_outcome(work))
+                if self._threads < self._threads_needed():
+                    Call(self._serve, "rest lane", self.pool)
+                    self._threads += 1
 
         try:
             outcome = yield from delivery(begin, until)
         except TimeoutError:
             raise Refused(503, "no answer in time: the member is busy or stuck") from None
         finally:
-            with self._changed:
+            with self._lock:
                 self._waiting.pop(key, None)
         if isinstance(outcome, Exception):
             raise outcome
         return outcome[0]
 
-    def _serve(self) -> None:
-        while work := self._next():
-            work()
-            del work  # it may hold a large document
+    def _threads_needed(self) -> int:
+        amounts = self._running + Counter(lane for lane, _ in self._waiting.values())
+        return sum(min(amount, self._widths.get(lane, 1)) for lane, amount in amounts.items())
 
-    def _next(self) -> Callable[[], None] | None:
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._stopped)
-            return None if self._stopped else self._waiting.pop(next(iter(self._waiting)))
+    def _serve(self) -> None:
+        while taken := self._take():
+            lane, work = taken
+            work()
+            with self._lock:
+                self._running[lane] -= 1
+
+    def _take(self) -> tuple[str, Callable[[], None]] | None:
+        """Returns the oldest work whose lane has room. If there is none, the calling thread no longer counts."""
+        with self._lock:
+            for key, (lane, _) in self._waiting.items():
+                if self._running[lane] < self._widths.get(lane, 1):
+                    self._running[lane] += 1
+                    return self._waiting.pop(key)
+            self._threads -= 1
+            return None
 
 
 def _outcome(work: Callable[[], T]) -> tuple[T] | Exception:
     try:
         return (work(),)
-    except Exception as error:  # noqa: BLE001 - `Lane.run` raises it
+    except Exception as error:  # noqa: BLE001 - `Lanes.run` raises it
         return error

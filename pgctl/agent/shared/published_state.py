@@ -4,7 +4,6 @@ Each part is one reference that is replaced as a whole. So readers never lock, n
 immutable values.
 """
 
-import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -14,6 +13,7 @@ from typing import Any
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lag_record import Lag, LagRecord
 from pgctl.agent.shared.lease import SharedLease
+from pgctl.agent.shared.tasks import Tasks, TaskState
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Promise
@@ -59,11 +59,12 @@ class AgentSnapshot:
     inspection: Inspection = Inspection()
     contact: Contact = Contact()
     promoted: bool = False
+    tasks: Callable[[], tuple[TaskState, ...]] = lambda: ()
 
 
 class PublishedState:
-    """The loop sets view and decision, the host's maintenance thread sets etcd's members, the REST server sets
-    positions, and a job notes its promotion.
+    """The loop sets view and decision, tasks set what they find, the REST server sets positions, and a job
+    notes its promotion.
 
     Lease and promise are read from their sources, so they are newer than any view.
     """
@@ -76,11 +77,13 @@ class PublishedState:
         wall: Wall,
         lease: SharedLease,
         promise: SharedPromise,
+        tasks: Tasks,
         serves: Callable[[Postmaster], bool] = lambda postmaster: True,
     ) -> None:
         """Starts with a blank view. `serves` tells whether a postmaster still accepts clients."""
         self._lag = LagRecord()
         self._serves = serves
+        self._tasks = tasks
         blank = View(now, wall, host, ServerState(Phase.DOWN))
         self._snapshot = AgentSnapshot(
             scope,
@@ -88,6 +91,7 @@ class PublishedState:
             cycle_done_at=now,
             rule_since=now,
             lag=self._lag.read,
+            tasks=tasks.states,
             leader_position_at=self._lag.leader_position_at,
         )
         self._lease = lease
@@ -97,15 +101,12 @@ class PublishedState:
         self.edition = object()
         """It is replaced whenever a view or a promotion is published."""
         self._awaiting: deque[Callable[[object], None]] = deque(maxlen=_MOST_AWAITING)
-        self._sleepers: dict[threading.Event, Callable[[View], object]] = {}
         self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answers."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
         """What has been heard of the other cluster of a pair."""
-        self.view_listeners: list[Callable[[View], None]] = []
-        """The loop calls them with each new view. They must not block."""
         self.inspection = Inspection()
         self.renew_inspection: Callable[[], None] = lambda: None
         """Queries the server for `inspection`, unless that has just been done."""
@@ -115,26 +116,13 @@ class PublishedState:
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
         self._snapshot = _with_view(self._snapshot, view)
-        for listener in self.view_listeners:
-            listener(view)
         self._announce()
-        self._wake_sleepers()
+        self._tasks.follow(view)
 
     def note_promotion(self, now: Instant) -> None:
         """Publishes that the server has just left recovery. A cycle shows that later, as it reads the DCS first."""
         self._promoted_at = now
         self._announce()
-
-    def wake_when(self, condition: Callable[[View], object], event: threading.Event) -> None:
-        """Sets the event once the published view meets the condition. The loop tests that, so it must do no I/O."""
-        self._sleepers[event] = condition
-        self._wake_sleepers()
-
-    def _wake_sleepers(self) -> None:
-        for event, condition in self._sleepers.copy().items():
-            if condition(self.last_view):
-                self._sleepers.pop(event, None)
-                event.set()
 
     def after_edition(self, edition: object, deliver: Callable[[object], None]) -> None:
         """Calls `deliver`, in any thread, with the present edition once that is a later one than this."""
@@ -165,6 +153,7 @@ class PublishedState:
             rule_since=last.rule_since if same else view.now,
             writable_at=view.now if _takes_writes(view) else last.writable_at,
         )
+        self._tasks.follow(view)
 
     def set_positions(self, positions: Positions, at: Instant) -> None:
         """Publishes the WAL positions that the server reported `at` that instant."""

@@ -1,4 +1,4 @@
-"""The thread that probes whether other hosts still answer, as `ha.sync.host_loss` asks. It decides nothing else.
+"""The task that probes whether other hosts still answer, as `ha.sync.host_loss` asks. It decides nothing else.
 
 A probe is the first half of a TCP handshake, and a refusal is an answer too. So only a kernel takes part: a host that is
 overloaded answers, and one without an agent. The handshake is reset in place of its last step, so no program there sees a
@@ -12,14 +12,13 @@ import logging
 import select
 import socket
 import struct
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.agent.shared.tasks import Task
 from pgctl.ha.sync.host_loss import CALM, HASTY, Place, Watch
 from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
@@ -32,7 +31,6 @@ log = logging.getLogger(__name__)
 _ANSWER_WITHIN = 0.9
 """Seconds for which a probe stays open. The kernel would repeat it after one."""
 _RESOLVE_EVERY = 30.0
-_IDLE = 3600.0
 _ANSWERS = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 
 
@@ -57,7 +55,7 @@ class _Probe(NamedTuple):
     sent: Instant
 
 
-class HostWatch(threading.Thread):
+class HostWatch:
     """The loop calls `follow`, and reads `silent`. `wake` is called when that changes.
 
     `read_dcs` raises StoreUnreachable. `isolated` is called once when neither it nor any host answers.
@@ -66,12 +64,12 @@ class HostWatch(threading.Thread):
     def __init__(
         self, clock: Clock, wake: Callable[[], None], read_dcs: Callable[[Seconds], object], isolated: Callable[[], None]
     ) -> None:
-        super().__init__(name="host watch", daemon=True)
-        self._clock, self._wake, self._read_dcs, self._isolated = clock, wake, read_dcs, isolated
+        self._clock = clock
+        self._wake = wake
+        self._read_dcs = read_dcs
+        self._isolated = isolated
         self.silent: frozenset[str] = frozenset()
         self._watch = Watch()
-        self._changed = Wakeup()
-        self._stopped = False
         self._hosts: dict[str, _Host] = {}
         self._probes: dict[int, _Probe] = {}
         self._poll = select.poll()
@@ -80,25 +78,15 @@ class HostWatch(threading.Thread):
 
     def follow(self, watch: Watch) -> None:
         """Probes as that says from now on."""
-        idle, self._watch = not self._watch.hosts, watch
-        if idle and watch.hosts:
-            self._changed.set()
+        self._watch = watch
 
-    def stop(self, longest: Seconds) -> None:
-        self._stopped = True
-        self._changed.set()
-        self.join(longest)
+    def task(self, stopped: Callable[[], bool]) -> Task:
+        """Returns the task, whose one run lasts for as long as there are hosts to probe."""
+        return Task("host watch", partial(self._run, stopped), every=1.0, condition=lambda view: bool(self._watch.hosts))
 
-    def run(self) -> None:
-        while not self._stopped:
-            try:
-                self.turn()
-            except Exception:
-                log.exception("an unexpected error ended a probe of other hosts; it is tried again")
-                self._changed.wait(1.0)
-            if not self._hosts and not self._probes:
-                self._changed.wait(_IDLE)
-                self._changed.clear()
+    def _run(self, stopped: Callable[[], bool]) -> None:
+        while (self._watch.hosts or self._hosts) and not stopped():
+            self.turn()
         for file in tuple(self._probes):
             self._close(file)
 

@@ -9,6 +9,7 @@ import logging
 import threading
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
@@ -18,6 +19,7 @@ from pgctl.ha.types.view import JobState
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
+from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Instant, Seconds, show_seconds
 
 log = logging.getLogger(__name__)
@@ -32,7 +34,11 @@ class Jobs:
     """Used by the loop's thread; the job runs in another one."""
 
     def __init__(
-        self, steps: Steps, functions: JobFunctions = TABLE, on_progress: Callable[[], None] = lambda: None
+        self,
+        steps: Steps,
+        functions: JobFunctions = TABLE,
+        on_progress: Callable[[], None] = lambda: None,
+        pool: Pool | None = None,
     ) -> None:
         """`steps`: what every job works with."""
         self._functions = functions
@@ -43,7 +49,8 @@ class Jobs:
         self._state: JobState | None = None
         self._cancelled = threading.Event()
         self._later_conf: ServerConfig | None = None
-        self._thread: threading.Thread | None = None
+        self._pool = pool
+        self._call: Call[None] | None = None
 
     def start(self, job: Job) -> str | None:
         """Starts a job. Returns why that is not possible, or None."""
@@ -54,13 +61,11 @@ class Jobs:
         self._later_conf = None
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
-        thread = threading.Thread(target=self._run, args=(job, self._cancelled), name="job", daemon=True)
         try:
-            thread.start()
+            self._call = Call(partial(self._run, job, self._cancelled), "job", self._pool)
         except RuntimeError as error:  # no thread can be created; a later cycle tries again
             self._state = None
             return f"{job.name} could not start: {error}"
-        self._thread = thread
         return None
 
     @property
@@ -100,7 +105,7 @@ class Jobs:
         log.info("%s is cancelled: %s", running.job.name, why)
         self._cancelled.set()
         if running.irrevocable and self._clock.now() - running.started > PROMOTED_WITHIN:
-            threading.Thread(target=self._end_server, name="end of promotion", daemon=True).start()
+            Call(self._end_server, "end of promotion")
 
     def _end_server(self) -> None:
         try:
@@ -111,8 +116,8 @@ class Jobs:
 
     def wait(self, longest: Seconds) -> bool:
         """Waits for the job to end. Returns False if it still runs after `longest`."""
-        if self._thread is not None:
-            self._thread.join(longest)
+        if self._call is not None:
+            self._call.ended.wait(longest)
         return self.running is None
 
     # --- the job's thread ---------------------------------------------------------------------------------------------

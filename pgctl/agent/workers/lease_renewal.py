@@ -24,6 +24,7 @@ from pgctl.ha.types.view import Lease
 from pgctl.model import settings
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
@@ -75,6 +76,7 @@ class LeaseRenewer(threading.Thread):
             self._wake.set()
 
     def run(self) -> None:
+        Pool(spare=2).reserve()  # for a request, and the lookup of its host
         while not self._stopped.is_set():
             try:
                 self._drive()

@@ -13,9 +13,11 @@ resumed, so it checks its lease after the pause.
 import logging
 import threading
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.server import Server
+from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
@@ -31,12 +33,15 @@ _AGAIN = 1.0
 class PoolerWorker:
     """Pauses in the calling job's thread. Resumes in one thread for each pooler, until that pooler answers."""
 
-    def __init__(self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None) -> None:
+    def __init__(
+        self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None, pool: Pool | None = None
+    ) -> None:
         """`balancers_know` waits briefly until the load balancers know whether this member is the leader."""
         self._server = server
         self._balancers_know = balancers_know
         self._paused: tuple[Pooler, ...] = ()
-        self._threads: tuple[threading.Thread, ...] = ()
+        self._pool = pool
+        self._resumes: tuple[Call[None], ...] = ()
         self._given_up = threading.Event()
         self._resumed_for_promotion = False
 
@@ -47,8 +52,8 @@ class PoolerWorker:
             return ""
         self._given_up.set()
         self._resumed_for_promotion = False
-        for thread in self._threads:  # a resume in flight would undo the pause
-            thread.join()
+        for resume in self._resumes:  # a resume in flight would undo the pause
+            resume.ended.wait()
         self._paused = poolers
         told = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
         if not may_write():
@@ -84,9 +89,8 @@ class PoolerWorker:
         self._given_up.set()
         self._paused, self._given_up = (), threading.Event()
         for pooler in poolers:
-            thread = threading.Thread(target=self._keep_resuming, args=(pooler, self._given_up), name="pooler", daemon=True)
-            thread.start()
-            self._threads = (*filter(threading.Thread.is_alive, self._threads), thread)
+            resume = Call(partial(self._keep_resuming, pooler, self._given_up), "pooler", self._pool)
+            self._resumes = (*(each for each in self._resumes if not each.ended.is_set()), resume)
 
     def _keep_resuming(self, pooler: Pooler, given_up: threading.Event) -> None:
         self._server.callback_ended(_CALLBACK_WITHIN)

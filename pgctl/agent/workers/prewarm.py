@@ -6,7 +6,7 @@ from typing import cast
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.workers.long_commands import Document
 from pgctl.model.hot_pages import LONGEST, Region
 from pgctl.model.values import json_values
 from pgctl.postgresql.operations import prewarm
@@ -77,12 +77,12 @@ def _describe(result: CallResult) -> str:
     return f"has read as many hot pages as prewarm_timeout and its memory allow  size={size}"
 
 
-def read_pages(runner: LongCommands, command: Command) -> Document:
+def read_pages(services: SharedServices, command: Command) -> Document:
     """Fills at most half of the memory, or the last pages would evict the first and hottest. Raises ServerError."""
     size, complete = prewarm.read_into_cache(
-        runner.server.instance.data_dir,
+        services.server.instance.data_dir,
         cast(list[Region], command.body["regions"]),
-        runner.services.published_state.last_view.host.memory // 2,
-        lambda: runner.stopped() or runner.clock.now() >= command.deadline - _TIME_TO_ANSWER,
+        services.published_state.last_view.host.memory // 2,
+        lambda: services.tasks.stopped() or services.clock.now() >= command.deadline - _TIME_TO_ANSWER,
     )
     return {"bytes": size, "complete": complete}

@@ -1,13 +1,13 @@
-"""Probes whether a new client could connect and commit, in a thread of its own, because a write may never end.
+"""Probes whether a new client could connect and commit, in a task, because a write may never end.
 
 It has no timer: the loop's readings of the server start it. This module decides nothing (`ha.failover.serving`).
 """
 
-import logging
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.ha.types.jobs import Owns, Stop
 from pgctl.ha.types.view import JobState
 from pgctl.model.lsn import Lsn
@@ -19,10 +19,7 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.threads import OwnThread
 from pgctl.primitives.units import Instant
-
-log = logging.getLogger(__name__)
 
 _AGAIN = 1.0
 """Seconds between two probes at least, while something is wrong."""
@@ -31,9 +28,11 @@ _AGAIN = 1.0
 class Prober:
     """Used by the loop's thread. `wake` is called when logins begin or cease to fail."""
 
-    def __init__(self, instance: Callable[[], Instance], clock: Clock, wake: Callable[[], None]) -> None:
-        self._instance, self._clock, self._wake = instance, clock, wake
-        self._thread = OwnThread("probe")
+    def __init__(self, instance: Callable[[], Instance], clock: Clock, wake: Callable[[], None], tasks: Tasks) -> None:
+        self._instance = instance
+        self._clock = clock
+        self._wake = wake
+        self._tasks = tasks
         self._began = Instant(0)
         self._lsn: Lsn | None = None
         self._logins: tuple[tuple[int, float] | None, LoginProbe, Failure | None] = None, LoginProbe(), None
@@ -60,7 +59,7 @@ class Prober:
         wrong = found.login or found.write or server.phase is Phase.HUNG
         now = self._clock.now()
         due = now - self._began >= (_AGAIN if wrong else 0.9 * settings.probe_interval)  # cycles are not that punctual
-        if due and self._thread.begin(partial(self._probe, postmaster, login, failure, wal_moves=wal_moves)):
+        if due and self._tasks.run_now("probe", partial(self._probe, postmaster, login, failure, wal_moves=wal_moves)):
             self._began = now
         return found
 
@@ -72,8 +71,6 @@ class Prober:
             if self._log_in(instance, postmaster, last, failure).slow and not wal_moves:
                 error = error or self._write(postmaster, instance.data_dir)  # which may be on another disk
             self._write_error = error and (self._write_error or error)
-        except Exception:
-            log.exception("an unexpected error ended a probe of the server; it is tried again")
         finally:
             self._blocked = None
 

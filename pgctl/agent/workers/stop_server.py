@@ -1,7 +1,7 @@
 """`POST /stop`: shuts the server down in maintenance mode, as an operator would by pg_ctl. No rule starts it again then."""
 
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.units import Instant
 
@@ -9,10 +9,10 @@ _CHECKPOINT_WITHIN = 120.0
 """Seconds without progress."""
 
 
-def stop(runner: LongCommands, command: Command) -> str:
+def stop(services: SharedServices, command: Command) -> str:
     """Raises ServerError."""
-    server = runner.server
+    server = services.server
     if server.is_running():
-        server.checkpoint(deadline=Instant(runner.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short
-        server.stop(StopMode.FAST, deadline=Instant(runner.clock.now() + _CHECKPOINT_WITHIN), patient=True)
+        server.checkpoint(deadline=Instant(services.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short
+        server.stop(StopMode.FAST, deadline=Instant(services.clock.now() + _CHECKPOINT_WITHIN), patient=True)
     return "stopped"

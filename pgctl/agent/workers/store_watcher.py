@@ -1,15 +1,14 @@
-"""The thread that watches the DCS and wakes the loop for keys that matter to this member.
+"""The task that watches the DCS and wakes the loop for keys that matter to this member.
 
-This thread decides nothing: a needless wakeup costs one cycle, and the next cycle sees every key anyway. Members write their
+This task decides nothing: a needless wakeup costs one cycle, and the next cycle sees every key anyway. Members write their
 keys all the time, so those matter only while a cycle or a client waits for them, or if the member is new. A watch starts at
 the revision of the last cycle's read, so no change is missed. This member's own key never matters: a leader that waits for
 the others would otherwise wake itself in every cycle.
 """
 
-import logging
-import threading
 from dataclasses import dataclass
 
+from pgctl.agent.shared.tasks import Task
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
@@ -19,9 +18,7 @@ from pgctl.ha.types.view import Decision, JobState, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.primitives.units import Seconds
-
-log = logging.getLogger(__name__)
+from pgctl.primitives.units import Backoff, Seconds
 
 QUIET = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.EVENTS, keys.PROMOTION})
 """Keys that only report; their changes need no cycle."""
@@ -29,7 +26,6 @@ QUIET = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.E
 _WATCH = Seconds(300.0)
 _TRIAL = Seconds(0.2)
 """The first watch after a failure is short. If it ends without an error, the DCS is back."""
-_PAUSES = (0.1, 0.2, 0.5, 1.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,39 +70,25 @@ def matters(changed: frozenset[str], awaited: AwaitedChanges) -> bool:
     return False
 
 
-class StoreWatcher(threading.Thread):
-    """Watches the DCS in its own thread. The loop sets `awaited`."""
+class StoreWatcher:
+    """The loop sets `awaited`. A watch ends early when the DCS is closed."""
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
-        super().__init__(name="watcher", daemon=True)
+        self.task = Task("DCS watch", self._watch, every=0.0, backoff=Backoff(0.1, 1.0))
+        self.awaited = AwaitedChanges(member_keys=True)
         self._store = store
         self._wakeup = wakeup
-        self.awaited = AwaitedChanges(member_keys=True)
-        self._stopped = threading.Event()
+        self._has_failed = False
 
-    def stop(self, longest: Seconds) -> None:
-        """Call it after the DCS is closed, which ends the watch."""
-        self._stopped.set()
-        self.join(longest)
-
-    def run(self) -> None:
-        failures = 0
-        while not self._stopped.is_set():
-            try:
-                self._store.watch(self.awaited.since, self._changed, budget=_TRIAL if failures else _WATCH)
-                if failures:
-                    log.info("the DCS can be watched again")
-                    self._wakeup.set()
-                failures = 0
-            except StoreUnreachable as error:
-                if self._stopped.is_set():
-                    return
-                log.log(logging.DEBUG if failures else logging.WARNING, "the DCS cannot be watched: %s", error)
-                self._stopped.wait(_PAUSES[min(failures, len(_PAUSES) - 1)])
-                failures += 1
-            except Exception:
-                log.exception("an unexpected error ended the watch of the DCS; it starts again")
-                self._stopped.wait(_PAUSES[-1])
+    def _watch(self) -> None:
+        try:
+            self._store.watch(self.awaited.since, self._changed, budget=_TRIAL if self._has_failed else _WATCH)
+        except StoreUnreachable:
+            self._has_failed = True
+            raise
+        if self._has_failed:
+            self._has_failed = False
+            self._wakeup.set()
 
     def _changed(self, changed: frozenset[str]) -> None:
         if matters(changed, self.awaited):

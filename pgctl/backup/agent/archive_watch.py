@@ -1,12 +1,13 @@
 """Keeps the WAL archive continuous across changes of the primary, beside the cycles, and reports a hole that stays."""
 
 import logging
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import NEVER, Task
 from pgctl.backup.postgresql import archive_holes
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase, ServerState
@@ -74,28 +75,21 @@ class Watch:
         return True
 
 
-def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
-    state = Watch()
-    finished: object = None  # a standby with nothing left behind gets no more until its run or its timeline changes
+def task(services: SharedServices) -> Task:
+    return Task("WAL archive", partial(_complete_archive, services, Watch()), _EVERY, _circumstances, delay=_EVERY)
 
-    def poll() -> None:
-        nonlocal finished
-        finished = None
-        view = runner.services.published_state.last_view
-        if not runner.server.is_running():
-            return
-        instance = replace(runner.server.configured(), cancelled=runner.stopped)
-        try:
-            if (instance.data_dir / "standby.signal").exists():
-                if not state.standby(instance) and view.server.phase is Phase.STANDBY:
-                    finished = _circumstances(view)
-            elif is_leader():
-                state.primary(instance)
-        except ServerError as error:
-            if not runner.stopped():
-                log.warning("could not complete the WAL archive: %s", error)
 
-    runner.repeat(_EVERY, poll, needed=lambda view: _circumstances(view) != finished)
+def _complete_archive(services: SharedServices, watch: Watch) -> float | None:
+    """A standby with nothing left behind gets no more until its circumstances change. Raises ServerError."""
+    view = services.published_state.last_view
+    if not services.server.is_running():
+        return None
+    instance = services.instance()
+    if (instance.data_dir / "standby.signal").exists():
+        return NEVER if not watch.standby(instance) and view.server.phase is Phase.STANDBY else None
+    if services.lease.read().held:
+        watch.primary(instance)
+    return None
 
 
 def _circumstances(view: View) -> object:

@@ -4,7 +4,8 @@ import threading
 from dataclasses import replace
 from functools import partial
 
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.served import Goal
@@ -17,22 +18,22 @@ _MOST = 3
 
 
 class _Check:
-    def __init__(self, runner: LongCommands, goal: Goal) -> None:
-        self._runner, self._goal = runner, goal
-        self._polled = runner.clock.now()
+    def __init__(self, services: SharedServices, goal: Goal) -> None:
+        self._services, self._goal = services, goal
+        self._polled = services.clock.now()
         self._ended = threading.Event()
         self._progress = "beginning"
         self._result: Document = {"error": "internal error", "hint": "The member's log has the details."}
 
     def abandoned(self) -> bool:
-        return self._runner.stopped() or self._runner.clock.now() - self._polled > _ABANDONED_AFTER
+        return self._services.tasks.stopped() or self._services.clock.now() - self._polled > _ABANDONED_AFTER
 
     def poll(self) -> Document:
-        self._polled = self._runner.clock.now()
+        self._polled = self._services.clock.now()
         return self._result if self._ended.wait(_ANSWER_WITHIN) else {"progress": self._progress}
 
     def run(self) -> None:
-        instance = replace(self._runner.server.configured(), progress=self._tell, cancelled=self.abandoned)
+        instance = replace(self._services.server.configured(), progress=self._tell, cancelled=self.abandoned)
         try:
             check = partial(base_backup.prepare, instance, self._goal, dry_run=True)
             found = sources.first_that_serves(instance, sources.every(instance), check)
@@ -55,7 +56,7 @@ _checks: dict[str, _Check] = {}
 """By the name that the client chose. Requests take turns, so it needs no lock."""
 
 
-def poll(runner: LongCommands, name: str, goal: Goal) -> Document:
+def poll(services: SharedServices, name: str, goal: Goal) -> Document:
     """Begins the check of that name, or returns its progress or its result. Raises ServerError."""
     for each in [each for each, check in _checks.items() if check.abandoned()]:
         del _checks[each]
@@ -64,8 +65,8 @@ def poll(runner: LongCommands, name: str, goal: Goal) -> Document:
             raise ServerError(
                 "too many dry runs are under way", hint=f"One ends {_ABANDONED_AFTER:.0f} s after its command."
             )
-        _checks[name] = _Check(runner, goal)
-        runner.start("dry run", _checks[name].run)
+        _checks[name] = _Check(services, goal)
+        services.tasks.spawn("dry run", _checks[name].run)
     found = _checks[name].poll()
     if "progress" not in found:
         del _checks[name]

@@ -44,9 +44,5 @@ EXTENSION = Extension(
     clone_methods={repository.CLONE_METHOD: replay.clone},
     probes=(archive_watch.with_hole,),
     cleanups=(_clean_up,),
-    periodic=(
-        listing.watch,
-        scheduler.start,
-        archive_watch.watch,
-    ),
+    tasks=(scheduler.tasks,),
 )

@@ -4,6 +4,7 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 
+from pgctl.agent.shared.tasks import Task
 from pgctl.backup import contents
 from pgctl.backup.agent.repository_handle import RepositoryHandle
 from pgctl.backup.contents import Archive
@@ -14,13 +15,12 @@ from pgctl.ha.types.view import View, was_read
 from pgctl.model.backup import Ordinal
 from pgctl.model.server import Phase
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
-from pgctl.primitives.units import show_count, show_span
+from pgctl.primitives.units import Backoff, show_count, show_span
 
 log = logging.getLogger(__name__)
 
 _COMPARE_EVERY = 900.0
 """Seconds between two comparisons of the repositories, which find what a former primary has archived late."""
-_LONGEST_PAUSE = 15.0
 _CURRENT_WITHIN = 20.0
 _BEHIND_AFTER = 60.0
 """Seconds. With the minute of archive_timeout, writes that are two minutes old are then missing."""
@@ -28,16 +28,17 @@ _REPORT_EVERY = 30.0
 
 
 class Forwarder:
-    """`tick` runs in a thread of its own. Other threads call only `is_current`."""
+    """Other tasks call only `is_current`."""
 
     def __init__(self, handle: RepositoryHandle) -> None:
+        self.task = Task("WAL forwarding", self.tick, every=1.0, condition=self._subject_in, backoff=Backoff(1.0, 15.0))
         self._handle = handle
-        self._clock = handle.runner.clock
+        self._clock = handle.services.clock
         self._subject: object = None
         """The keys, the data and the timeline that `_forwarding` is for."""
         self._forwarding: Forwarding | None = None
-        self._compared_at = self._not_before = self._reported_at = 0.0
-        self._failures = 0
+        self._compared_at = 0.0
+        self._reported_at = 0.0
         self._complete_at = 0.0
         """The repository has all segments that were complete then. At first it is when this member became the primary."""
         self._caught_up = False
@@ -56,24 +57,29 @@ class Forwarder:
         return self._handle.location(view), server.system_identifier or "", server.history.timeline
 
     def tick(self) -> None:
-        view, now = self._handle.view(), self._clock.now()
+        """Forwards the segments that the repository lacks. Raises ServerError."""
+        view = self._handle.view()
+        now = self._clock.now()
         served = self._subject_in(view)
         subject = served and (served, self._handle.own_digest())
         if subject != self._subject:
-            self._subject, self._forwarding, self._caught_up = subject, None, False
-            self._complete_at, self._not_before, self._failures = now, now, 0
-        if served is None or now < self._not_before:
+            self._subject = subject
+            self._forwarding = None
+            self._caught_up = False
+            self._complete_at = now
+        if served is None:
             return
         try:
             self._forward(view, now)
         except ServerError as error:
-            self._forwarding, self._caught_up = None, False
-            self._not_before = self._clock.now() + min(_LONGEST_PAUSE, 2.0**self._failures)
-            self._failures = min(self._failures + 1, 10)
-            if not self._handle.runner.stopped() and self._subject_in(self._handle.view()) == served:
-                self._report_lag(str(error))
-            return
-        self._complete_at, self._caught_up, self._failures = now, True, 0
+            self._forwarding = None
+            self._caught_up = False
+            if self._handle.services.tasks.stopped() or self._subject_in(self._handle.view()) != served:
+                return
+            self._report_lag(str(error))
+            raise
+        self._complete_at = now
+        self._caught_up = True
         self._publish("")
 
     def _forward(self, view: View, now: float) -> None:
@@ -82,7 +88,7 @@ class Forwarder:
         assert view.server.history is not None
 
         def cancelled() -> bool:
-            return handle.runner.stopped() or self._subject_in(handle.view()) != served
+            return handle.services.tasks.stopped() or self._subject_in(handle.view()) != served
 
         if self._forwarding is None or now - self._compared_at > _COMPARE_EVERY:
             tool = handle.tool(replace(handle.instance(), cancelled=cancelled))
@@ -93,7 +99,7 @@ class Forwarder:
 
     def _read(self, ordinal: Ordinal, tool: PgBackRest, archive: Archive) -> Inventory:
         """Builds on what the checks have listed."""
-        known = RepositoryHandle(self._handle.runner, ordinal).survey.known(tool.repository.digest, archive)
+        known = RepositoryHandle(self._handle.services, ordinal).survey.known(tool.repository.digest, archive)
         return contents.read_inventory(tool.ask, archive, known)
 
     def _report_lag(self, why: str) -> None:

@@ -99,7 +99,7 @@ def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:
     """Decides beforehand whether a standby archives at once after a promotion, or only after `claim`. Raises ServerError."""
     read_only = awaits_claim(view, handle.ordinal)
     if read_only is not None and handle.own_digest():
-        handle.tool(handle.runner.server.instance).set_read_only(read_only)
+        handle.tool(handle.services.server.instance).set_read_only(read_only)
 
 
 def awaits_claim(view: ReadView, ordinal: Ordinal) -> bool | None:

@@ -1,11 +1,11 @@
 """Lists the base backups in the archive: on request, and periodically on the leader for the time of the last one."""
 
-from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
+from pgctl.agent.workers.long_commands import Document
 from pgctl.backup import repository
 from pgctl.backup.agent import dry_run, jobs
 from pgctl.backup.postgresql import base_backup
@@ -13,6 +13,7 @@ from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.rules.catalog import BackupList, write_backups
 from pgctl.backup.rules.served import Goal
+from pgctl.ha.types.view import View
 from pgctl.model.server import LastBackup
 from pgctl.postgresql.operations import copy_isolation
 from pgctl.postgresql.process import controldata
@@ -25,22 +26,22 @@ _EVERY = 600.0
 _FIRST = 10.0
 
 
-def answer(runner: LongCommands, command: Command) -> Document:
+def answer(services: SharedServices, command: Command) -> Document:
     if command.body.get("links"):
-        return _links(runner)
+        return _links(services)
     if command.body.get("used"):
         return {"used": "".join(jobs.restored_from)}
     goal, check = command.body.get("goal"), command.body.get("check")
     if not isinstance(goal, Goal):
-        return write_backups(read(runner.server, runner.stopped))
+        return write_backups(read(services.server, services.tasks.stopped))
     if check:
-        return dry_run.poll(runner, str(check), goal)
-    instance = replace(runner.server.configured(), cancelled=runner.stopped)
+        return dry_run.poll(services, str(check), goal)
+    instance = services.instance()
     archives = sources.every(instance)
 
     def listed(source: Source) -> BackupList:
         """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
-        backups = read(runner.server, runner.stopped, source).backups
+        backups = read(services.server, services.tasks.stopped, source).backups
         line = base_backup.find_line(instance, goal, backups, source)
         if len(archives) > 1:
             base_backup.choose(instance, goal, source, backups, line)
@@ -49,26 +50,28 @@ def answer(runner: LongCommands, command: Command) -> Document:
     return write_backups(sources.first_that_serves(instance, archives, listed))
 
 
-def _links(runner: LongCommands) -> Document:
+def _links(services: SharedServices) -> Document:
     """Lists what in this member's data acts on other systems, for `pgctl recover --only`."""
-    links = copy_isolation.find(replace(runner.server.configured(), cancelled=runner.stopped))
+    links = copy_isolation.find(services.instance())
     return {"active": [link._asdict() for link in links.active], "unknown": list(links.unknown)}
 
 
-def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
-    """Periodically reads the time of the last backup, while this member is the leader."""
-    due = 0.0
+def task(services: SharedServices) -> Task:
+    """Returns the task that reads the time of the last backup, in an archive that pgctl does not manage."""
 
-    def poll() -> None:
-        nonlocal due
-        if repository.in_use(runner.services.published_state.last_view.settings):  # `scheduler` reports those
-            due = 0.0
-        elif is_leader() and runner.clock.now() >= due:
-            due = runner.clock.now() + _EVERY
-            with suppress(ServerError):  # the server's state reports the failure
-                read(runner.server, runner.stopped)
+    def is_needed(view: View) -> bool:
+        return view.leads and not repository.in_use(view.settings)
 
-    runner.repeat(_FIRST, poll)
+    def read_last_backup() -> None:
+        if not is_needed(services.published_state.last_view):
+            return
+        try:
+            read(services.server, services.tasks.stopped)
+        except ServerError:
+            if base_backup.has_archive(services.server.configured().options):
+                raise
+
+    return Task("last backup", read_last_backup, _EVERY, is_needed, delay=_FIRST)
 
 
 def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:

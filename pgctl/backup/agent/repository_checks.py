@@ -27,13 +27,15 @@ log = logging.getLogger(__name__)
 _CHECK_EVERY, CHECK_SOON = 300.0, 30.0
 """Seconds between two checks of the repository: as a rule, and while something is wrong or the primary is new."""
 _NEW_FOR = 120.0
+BUSY_EVERY = 1.0
+"""Seconds between two ticks of a task that has work waiting."""
 
 
 def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Archive | None]:
     """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown."""
-    runner, instance, line = handle.runner, handle.instance(), view.server.history
+    services, instance, line = handle.services, handle.instance(), view.server.history
     assert line is not None
-    began = runner.clock.wall()
+    began = services.clock.wall()
     contents_read: Contents | None = None
     digest = error = archived = ""
     expiry = None
@@ -64,12 +66,12 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
             contents_read = contents_read._replace(restorable=contents_read.restorable.expecting_after(archived))
     except ServerError as failure:
-        if runner.stopped() or not is_primary(handle.view()):
+        if services.tasks.stopped() or not is_primary(handle.view()):
             return handle.state(view), None
         error = f"the repository cannot be used: {failure}"
 
     def change(state: RepositoryState) -> RepositoryState:
-        if began < state.checked_at <= runner.clock.wall():  # another thread has read it since
+        if began < state.checked_at <= services.clock.wall():  # another thread has read it since
             return state
         if error and error != state.repository_error:
             log.error("%s", handle.ordinal.about(error))
@@ -90,7 +92,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
 
     state = handle.update(change)
     if handle.ordinal is Ordinal.FIRST:
-        runner.server.note_last_backup(LastBackup(state.last_backup.ended if state.last_backup else None))
+        services.server.note_last_backup(LastBackup(state.last_backup.ended if state.last_backup else None))
     return state, contents_read.archive if contents_read else None
 
 
@@ -119,16 +121,17 @@ class Checks:
         self._has_news = False
         """Whether the slow pass has found something since the last check."""
 
-    def tick(self) -> None:
+    def tick(self) -> float | None:
+        """Does what is due. Returns the seconds until the next tick, if more work is waiting."""
         handle = self._handle
-        view, now = handle.view(), handle.runner.clock.now()
+        view, now = handle.view(), handle.services.clock.now()
         if was_read(view) and not handle.location(view) and view.leads and handle.state(view).repository:  # turned off
             with suppress(StoreUnreachable, OutcomeUnknown):
                 handle.update(schedule.without_repository)
         # The members of a paired standby cluster get the keys and check them, as they may have to use them at any time.
         if not was_read(view) or not (handle.location(view) or repository.of_partner(view.settings, handle.ordinal)):
             self._subject = None
-            return
+            return None
         state = handle.state(view)
         primary = is_primary(view) and bool(handle.location(view))
         own = handle.own_digest()
@@ -142,7 +145,7 @@ class Checks:
                 self._asked = now
                 self._ask_for_keys(view)
             if now - self._since < CHECK_SOON:  # they are on their way
-                return
+                return BUSY_EVERY
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else schedule.has_error(state, view.me)
         is_due = unsettled or self._has_news or now - self._checked >= _CHECK_EVERY
         if now - self._checked >= CHECK_SOON and (is_due or (primary and self._stalled())):
@@ -150,9 +153,10 @@ class Checks:
             self._checked = now
             with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
                 check(handle, view) if primary else self._check_as_standby(view)
-            self._checked = handle.runner.clock.now()  # so that slow checks leave time for the pass
+            self._checked = handle.services.clock.now()  # so that slow checks leave time for the pass
         elif primary and not state.repository_error:
             self._has_news |= handle.survey.step(now)
+        return BUSY_EVERY if primary and handle.survey.is_due(now) else None
 
     def _stalled(self) -> bool:
         if self._forwarder is not None:
@@ -168,7 +172,7 @@ class Checks:
         for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
             call = ApiCall(member.name, member.api_url or "", "POST", schema.BACKUP_REPOSITORY, body)
             with suppress(PgctlError):
-                if self._handle.runner.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
+                if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return
 
     def _check_as_standby(self, view: View) -> None:
@@ -180,5 +184,5 @@ class Checks:
             tool.read_current()
         except ServerError as failure:
             error = str(failure)
-        if not self._handle.runner.stopped():
+        if not self._handle.services.tasks.stopped():
             self._handle.update(lambda state: schedule.with_member_error(state, view.me, error))

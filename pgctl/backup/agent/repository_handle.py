@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from typing import TypeGuard
 from weakref import WeakKeyDictionary
 
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.backup import repository
 from pgctl.backup.agent.survey import Survey
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
@@ -20,24 +20,24 @@ from pgctl.primitives.units import Seconds
 
 STORE_WITHIN = Seconds(5.0)
 _TRIES = 10
-_surveys: WeakKeyDictionary[LongCommands, dict[Ordinal, Survey]] = WeakKeyDictionary()
+_surveys: WeakKeyDictionary[Tasks, dict[Ordinal, Survey]] = WeakKeyDictionary()
 """All handles of an agent share them, also those that are made for one request."""
 
 
 class RepositoryHandle:
-    def __init__(self, runner: LongCommands, ordinal: Ordinal) -> None:
-        self.runner = runner
+    def __init__(self, services: SharedServices, ordinal: Ordinal) -> None:
+        self.services = services
         self.ordinal = ordinal
-        self.survey = _surveys.setdefault(runner, {}).setdefault(ordinal, Survey())
+        self.survey = _surveys.setdefault(services.tasks, {}).setdefault(ordinal, Survey())
         self._digest: tuple[View | None, str] = (None, "")
         """With the view at which it was read. Threads replace it as a whole."""
 
     def view(self) -> View:
         """The view of the last cycle."""
-        return self.runner.services.published_state.last_view
+        return self.services.published_state.last_view
 
     def instance(self) -> Instance:
-        return replace(self.runner.server.configured(), cancelled=self.runner.stopped)
+        return self.services.instance()
 
     def tool(self, instance: Instance | None = None) -> PgBackRest:
         """Raises ServerError if this member lacks the keys."""
@@ -53,7 +53,7 @@ class RepositoryHandle:
         if read_at is not view:
             digest = ""
             with suppress(ServerError):
-                digest = self.tool(self.runner.server.instance).repository.digest
+                digest = self.tool(self.services.server.instance).repository.digest
             self._digest = (view, digest)
         return digest
 
@@ -66,7 +66,7 @@ class RepositoryHandle:
 
     def update(self, change: Callable[[RepositoryState], RepositoryState]) -> RepositoryState:
         """Changes its state in the DCS, and returns that. Raises StoreUnreachable, OutcomeUnknown."""
-        store = self.runner.services.store
+        store = self.services.store
         for _ in range(_TRIES):
             state, revision = store.read_backup(budget=STORE_WITHIN)
             changed = state.changed(self.ordinal, change)

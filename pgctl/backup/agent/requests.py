@@ -12,7 +12,8 @@ from pathlib import Path
 
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of, cluster_of
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document
 from pgctl.backup import contents, repository, schedule
 from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
@@ -42,8 +43,8 @@ def _ordinal_in(body: Mapping[str, object]) -> Ordinal:
     return Ordinal(str(body.get("which", Ordinal.FIRST)))
 
 
-def _handle(runner: LongCommands, command: Command) -> RepositoryHandle:
-    return RepositoryHandle(runner, _ordinal_in(command.body))
+def _handle(services: SharedServices, command: Command) -> RepositoryHandle:
+    return RepositoryHandle(services, _ordinal_in(command.body))
 
 
 def _require_enabled(change: ChangeRequest, ordinal: Ordinal) -> None:
@@ -67,7 +68,7 @@ def validate_run(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, {"kind": kind, "which": ordinal}, _WITHIN)
 
 
-def request_run(runner: LongCommands, command: Command) -> Document:
+def request_run(services: SharedServices, command: Command) -> Document:
     """Notes the request in the DCS, where it outlives a failover. The run will have a number after `runs`."""
     kind = str(command.body["kind"])
 
@@ -76,7 +77,7 @@ def request_run(runner: LongCommands, command: Command) -> Document:
             return state._replace(test_requested=True)
         return state._replace(requested=schedule.stronger(state.requested, kind))
 
-    return {"runs": _handle(runner, command).update(change).runs, "which": command.body["which"]}
+    return {"runs": _handle(services, command).update(change).runs, "which": command.body["which"]}
 
 
 def validate_check(change: ChangeRequest) -> AcceptedCommand:
@@ -85,9 +86,9 @@ def validate_check(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, {"which": ordinal}, _WITHIN)
 
 
-def check_now(runner: LongCommands, command: Command) -> Document:
+def check_now(services: SharedServices, command: Command) -> Document:
     """Reads the repository, and answers with its part of the document and with its backups."""
-    handle = _handle(runner, command)
+    handle = _handle(services, command)
     view = handle.view()
     if not is_primary(view):
         raise ServerError("only the primary checks the repository")
@@ -105,13 +106,13 @@ def validate_step(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body, _WITHIN)
 
 
-def take_step(runner: LongCommands, command: Command) -> Document:
+def take_step(services: SharedServices, command: Command) -> Document:
     """One step of `pgctl backup enable`, or the same for a member that has joined."""
-    step, handle = command.body["step"], _handle(runner, command)
+    step, handle = command.body["step"], _handle(services, command)
     instance, view = handle.instance(), handle.view()
     if not was_read(view):
         raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
-    state = runner.services.store.read_backup(budget=STORE_WITHIN)[0].of(handle.ordinal)
+    state = services.store.read_backup(budget=STORE_WITHIN)[0].of(handle.ordinal)
     if step == "share":
         _share(handle, view, state, str(command.body.get("to")))
         return {}
@@ -130,13 +131,13 @@ def take_step(runner: LongCommands, command: Command) -> Document:
 
 
 def _share(handle: RepositoryHandle, view: ReadView, state: RepositoryState, name: str) -> None:
-    own = pgbackrest.read_own(handle.runner.server.instance, handle.ordinal)
+    own = pgbackrest.read_own(handle.services.server.instance, handle.ordinal)
     member = health.at_either_site(view.cluster, name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
     body = {"step": "install", "which": handle.ordinal, "repository": own.as_mapping()}
     call = ApiCall(name, member.api_url, "POST", schema.BACKUP_REPOSITORY, body)
-    if (answer := handle.runner.services.client.call(call, budget=STORE_WITHIN)).status != 200:
+    if (answer := handle.services.client.call(call, budget=STORE_WITHIN)).status != 200:
         raise PeerError(f"{name} did not take the keys", detail=answer.text)
 
 
@@ -147,7 +148,7 @@ def _require_apart(handle: RepositoryHandle, view: ReadView, given: Repository) 
         return each._replace(location=os.path.realpath(each.location)) if each.is_directory else each
 
     for ordinal in repository.configured(view.settings.postgresql).keys() - {handle.ordinal}:
-        other = pgbackrest.read_own(handle.runner.server.instance, ordinal)
+        other = pgbackrest.read_own(handle.services.server.instance, ordinal)
         if other is not None and other.parts.kind is given.parts.kind and resolved(given).overlaps(resolved(other)):
             raise ServerError(f"the {ordinal} repository is there already", hint="Name a place that does not fail with it.")
 

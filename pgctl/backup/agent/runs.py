@@ -31,38 +31,36 @@ class Runs:
 
     def __init__(self, handle: RepositoryHandle, turn: threading.Lock, forwarder: Forwarder | None) -> None:
         self._handle = handle
-        self._runner = handle.runner
+        self._services = handle.services
         self._turn = turn
         self._forwarder = forwarder
-        self._cleared = False
-        self._service_kept_for: View | None = None
-        self._guarded_for: View | None = None
+        self.has_cleaned_up = False
         self._not_before, self._refusals = 0.0, 0
-        self._copy = ServiceCopy(handle.runner.own.read, self._claimed_tool, handle.runner.clock)
+        self._copy = ServiceCopy(handle.services.own.read, self._claimed_tool, handle.services.clock)
 
-    def tick(self) -> None:
+    def tick(self) -> float | None:
+        """Does what is due. Returns the seconds until the next tick, if a backup is due."""
         handle = self._handle
-        if not self._cleared:
+        if not self.has_cleaned_up:
             self._clear()
         view = handle.view()
-        if was_read(view) and view is not self._guarded_for:
-            self._guarded_for = view
+        if was_read(view):
             with suppress(ServerError):  # the checks report files that cannot be written
                 history_record.guard_standby(handle, view)
         if not was_read(view) or not handle.location(view):
-            return
+            return None
         state, now = handle.state(view), self._wall()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
             if schedule.release_test(state, view.me) != state:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
-            if view is not self._service_kept_for:  # it reads files, so once in a cycle is enough
-                self._keep_service(view)
-                self._service_kept_for = view
+            self._keep_service(view)
             if is_primary(view) and schedule.backup_due(state, view.settings, now):
                 if self._has_keys(state) and self._gets_wal(view):
                     self._in_turn(self._back_up, view)
-            elif schedule.begin_test(state, view.cluster, view.me, now) != state and self._has_keys(state):
+                return repository_checks.BUSY_EVERY
+            if schedule.begin_test(state, view.cluster, view.me, now) != state and self._has_keys(state):
                 self._in_turn(self._test, view)
+        return None
 
     def _claimed_tool(self) -> PgBackRest:
         """Raises PgctlError if another cluster with the same data owns the repository, or if that is not known."""
@@ -90,7 +88,8 @@ class Runs:
                 self._handle.update(lambda state: state._replace(settings_error=copy.error))
 
     def _clear(self) -> None:
-        self._cleared, instance = True, self._handle.instance()
+        self.has_cleaned_up = True
+        instance = self._handle.instance()
         try:
             if pgbackrest.read_own(instance, self._handle.ordinal) is not None:
                 replay.clear(self._handle.tool(instance))
@@ -103,7 +102,7 @@ class Runs:
 
     def _gets_wal(self, view: View) -> bool:
         """Whether the server's WAL reaches the repository, as a backup waits for that. The checks report it if not."""
-        now = self._runner.clock.now()
+        now = self._services.clock.now()
         if now < self._not_before or any(each.name == "archive_mode" for each in view.server.pending_restart):
             return False
         if self._forwarder is not None and not self._forwarder.is_current():
@@ -181,7 +180,7 @@ class Runs:
         self._insist(lambda: handle.update(change))
 
     def _wall(self) -> float:
-        return round(self._runner.clock.wall(), 3)
+        return round(self._services.clock.wall(), 3)
 
     def _insist(self, write: Callable[[], object]) -> None:
         """Writes the result of a run once the DCS is back: hours of work would be repeated without it."""
@@ -189,9 +188,9 @@ class Runs:
             with suppress(StoreUnreachable, OutcomeUnknown):
                 write()
                 return
-            if self._runner.stopped():
+            if self._services.tasks.stopped():
                 return
-            self._runner.clock.sleep(STORE_WITHIN)
+            self._services.clock.sleep(STORE_WITHIN)
 
     def _log_end(self, run: Run, what: str) -> None:
         about = self._handle.ordinal.about
@@ -208,12 +207,12 @@ class _Watch:
         self._handle = handle
         self._run = run
         self._goes_on = goes_on
-        self._clock = handle.runner.clock
+        self._clock = handle.services.clock
         self._shown = ""
         self._shown_at = self._clock.now()
         self.given_up = ""
         """Why the run was ended as a failure. One that was only cut short is repeated at once instead."""
-        self.instance = replace(handle.runner.server.configured(), progress=self._publish, cancelled=self._cancelled)
+        self.instance = replace(handle.services.server.configured(), progress=self._publish, cancelled=self._cancelled)
 
     def _publish(self, text: str) -> None:
         if text == self._shown:
@@ -229,7 +228,7 @@ class _Watch:
         elif was_read(view) and is_primary(view) and self._is_in_the_way(view):
             self.given_up = handle.state(view).repository_error
         taken_over = was_read(view) and self._run.kind == RESTORE_TEST and self._has_lost_claim(handle.state(view))
-        ends = handle.runner.stopped() or not self._goes_on(view) or not handle.location(view)
+        ends = handle.services.tasks.stopped() or not self._goes_on(view) or not handle.location(view)
         return bool(self.given_up) or taken_over or ends
 
     def _has_lost_claim(self, state: RepositoryState) -> bool:

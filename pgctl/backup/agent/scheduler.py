@@ -1,15 +1,18 @@
-"""Starts the threads that look after the repositories, beside the agent's loop.
+"""The tasks that look after the WAL archive and the repositories.
 
 They are no jobs: they own nothing, and no cycle, switchover or failover waits for them. They read the view of the last
-cycle, and end their programs when it says that the server has changed its role. Each repository has threads of its own, so
+cycle, and end their programs when it says that the server has changed its role. Each repository has tasks of its own, so
 one that hangs does not keep the other from being checked.
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Iterator
+from functools import partial
 
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
 from pgctl.backup import repository
+from pgctl.backup.agent import archive_watch, history_record, listing
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_checks import Checks
 from pgctl.backup.agent.repository_handle import RepositoryHandle
@@ -17,32 +20,34 @@ from pgctl.backup.agent.runs import Runs
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.backup import Ordinal
 
-_TICK = 1.0
+_EVERY = 5.0
 
 
-def start(runner: LongCommands, _is_leader: Callable[[], bool]) -> None:
-    """The threads of the second repository start when there is one, as most clusters have none."""
-    first, second = (RepositoryHandle(runner, ordinal) for ordinal in Ordinal)
+def tasks(services: SharedServices) -> Iterator[Task]:
+    second = RepositoryHandle(services, Ordinal.SECOND)
+    forwarder = Forwarder(second)
     turn = threading.Lock()
-    checks = Checks(first, None)
-    second_started = False
-
-    def tick() -> None:
-        nonlocal second_started
-        view = second.view()
-        has_second = Ordinal.SECOND in repository.configured(view.settings.postgresql)
-        if not second_started and (has_second or (was_read(view) and second.state(view).repository)):
-            second_started = True
-            forwarder = Forwarder(second)
-            for work in (forwarder, Checks(second, forwarder), Runs(second, turn, forwarder)):
-                runner.repeat(_TICK, work.tick)
-        checks.tick()
-
-    runner.repeat(_TICK, Runs(first, turn, None).tick, needed=_has_repository)
-    runner.repeat(_TICK, tick, needed=_has_repository)
+    yield archive_watch.task(services)
+    yield listing.task(services)
+    yield from _of_repository("", RepositoryHandle(services, Ordinal.FIRST), turn, None)
+    yield from _of_repository("second ", second, turn, forwarder)
+    yield forwarder.task
 
 
-def _has_repository(view: View) -> bool:
-    """Returns whether backups are on, or the DCS still has the state of a repository that was turned off."""
-    has_state = was_read(view) and any(view.cluster.backup.of(ordinal).repository for ordinal in Ordinal)
-    return has_state or bool(repository.configured(view.settings.postgresql))
+def _of_repository(
+    prefix: str, handle: RepositoryHandle, turn: threading.Lock, forwarder: Forwarder | None
+) -> Iterator[Task]:
+    runs = Runs(handle, turn, forwarder)
+    circumstances = partial(_circumstances, handle)
+    yield Task(f"{prefix}backups", runs.tick, _EVERY, lambda view: circumstances(view) or not runs.has_cleaned_up)
+    yield Task(f"{prefix}repository", Checks(handle, forwarder).tick, _EVERY, circumstances)
+
+
+def _circumstances(handle: RepositoryHandle, view: View) -> object:
+    """Returns what the tasks of a repository react to at once. That is None unless the DCS has its setting or its state."""
+    if not was_read(view):
+        return None
+    if handle.ordinal not in repository.configured(view.settings.postgresql) and not handle.state(view).repository:
+        return None
+    role = (view.leads, view.server.phase, view.server.history, history_record.awaits_claim(view, handle.ordinal))
+    return view.cluster.backup, view.cluster.config, role

@@ -51,6 +51,10 @@ class Survey:
         self._known = (None, {})
         self._last = None
 
+    def is_due(self, now: float) -> bool:
+        """Returns whether the pass has a directory to list."""
+        return bool(self._plan) and self._plan[-1][0] <= now
+
     def step(self, now: float) -> bool:
         """Lists one directory, if one is due. Returns whether a check would now find something new."""
         if self._last is None:
@@ -58,7 +62,7 @@ class Survey:
         inventory, archive = self._last
         if inventory is not self._planned_for:
             self._make_plan(inventory, archive, now)
-        if not self._plan or self._plan[-1][0] > now:
+        if not self.is_due(now):
             return False
         due, directory = self._plan.pop()
         try:

@@ -75,7 +75,7 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
 
 
 def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
-    """Returns one member's whole explanation: its rule, since when, why, and with `earlier` why no earlier rule applied."""
+    """Returns one member's explanation: its rule, since when, why, and with `earlier` its tasks and earlier rules."""
     name = str(explanation["name"])
     if "rule" not in explanation:
         return (f"{name}: {text(explanation, 'problem')}",)
@@ -97,6 +97,7 @@ def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
         f"{name}  {text(explanation, 'role')}, {text(explanation, 'state')}",
         *(f"  {label:<7} {value}" for label, value in parts.items() if value),
         *(f"  {line.removeprefix(f'{name}: ')}" for line in notes(explanation)),
+        *(_tasks(explanation) if earlier else ()),
         *(_earlier_rules(explanation) if earlier else ()),
     )
 
@@ -104,6 +105,18 @@ def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
 def _data(data: Explanation) -> str:
     evidence = text(data, "evidence")
     return text(data, "verdict") + (f": it {evidence}" if evidence else "")
+
+
+def _tasks(explanation: Explanation) -> list[str]:
+    tasks = json_values.rows(explanation.get("tasks"))
+    lines = ["  Tasks:"] if tasks else []
+    for task in tasks:
+        outcome = "failed" if task.get("error") else "ran"
+        phrases = {"running_s": "running for {}", "ended_ago_s": f"{outcome} {{}} ago", "next_s": "next in {}"}
+        times = [phrase.format(duration(task, key)) for key, phrase in phrases.items() if duration(task, key)]
+        error = f": {task['error']}" if task.get("error") else ""
+        lines.append(f"    {text(task, 'name'):<18} {', '.join(times) or 'not needed'}{error}")
+    return lines
 
 
 def _earlier_rules(explanation: Explanation) -> list[str]:

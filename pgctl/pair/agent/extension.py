@@ -12,5 +12,5 @@ EXTENSION = Extension(
         ("POST", schema.PAIR_REQUEST): Route(Level.ADMINISTER, requests.validate_request, "begin_long"),
     },
     long_commands={schema.PAIR: requests.answer_report, schema.PAIR_REQUEST: requests.answer_request},
-    periodic=(link.start,),
+    tasks=(link.tasks,),
 )

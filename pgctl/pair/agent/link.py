@@ -1,4 +1,4 @@
-"""Exchanges reports with the partner, in a thread that exists only once the cluster has one. It decides nothing.
+"""Exchanges reports with the partner. It decides nothing.
 
 A request carries this member's report, and the answer that of the other member. What is heard goes into the next view. The
 leaders talk every few seconds. Any other member asks only while its cluster has no leader, or while it is not cleared.
@@ -6,12 +6,12 @@ leaders talk every few seconds. Any other member asks only while its cluster has
 
 import logging
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.tasks import Task
 from pgctl.ha import superseded
 from pgctl.ha.types.view import View
 from pgctl.model import inspection, partner
@@ -27,6 +27,7 @@ from pgctl.rest.client import ApiCall, CallResult
 
 log = logging.getLogger(__name__)
 
+_TASK = "partner"
 EVERY = 3.0
 """Seconds between two exchanges."""
 _WHILE_CHANGING = 0.25
@@ -76,49 +77,39 @@ def _essence(report: Report | None) -> object:
     return roles, report.members, report.proxy, report.settings, report.repositories
 
 
-class Link:
-    """`follow` runs in the loop's thread, and all else in a thread of its own."""
+def tasks(services: SharedServices) -> Iterator[Task]:
+    yield Task(_TASK, Link(services).talk, EVERY, _news)
 
-    def __init__(self, runner: LongCommands) -> None:
-        self._runner = runner
-        self._services = runner.services
-        self._news: threading.Event | None = None
-        self._seen: object = None
+
+def _news(view: View) -> object:
+    """Returns what this member reports at once when it changes, or None if the cluster has no partner."""
+    pair = view.settings.pair
+    return pair and (_essence(reports.own_report(view, pair, "")), pair.step)
+
+
+class Link:
+    """It remembers what the task has last reported, and the samples from which it measures the lag."""
+
+    def __init__(self, services: SharedServices) -> None:
+        self._services = services
+        self._reported: object = None
         self._changed_at = 0.0
         self._samples: tuple[lag.Sample, ...] = ()
 
-    def follow(self, view: View) -> None:
-        """Is called with each view, and has the thread report at once what has changed."""
+    def talk(self) -> float:
+        """Exchanges reports if this member has to, and returns the seconds until the next time."""
+        began = self._services.clock.now()
+        view = self._services.published_state.last_view
         pair = view.settings.pair
-        if pair is None:
-            return
-        if self._news is None:
-            self._news = threading.Event()
-            self._runner.start("partner", self._run)
-        seen = _essence(reports.own_report(view, pair, "")), pair.step
-        if seen != self._seen:
-            self._seen = seen
-            self._changed_at = self._runner.clock.now()
-            self._news.set()
-
-    def _run(self) -> None:
-        assert self._news is not None
-        due = 0.0
-        while not self._runner.stopped():
-            is_news = self._news.wait(min(1.0, max(0.0, due - self._runner.clock.now())))
-            began = self._runner.clock.now()
-            if not is_news and began < due:
-                continue
-            self._news.clear()
-            view = self._services.published_state.last_view
-            pair = view.settings.pair
-            hurries = pair is not None and pair.step is not Step.SETTLED and began - self._changed_at < _HURRIES_FOR
-            due = began + (_WHILE_CHANGING if hurries else EVERY)
-            try:
-                if pair is not None and self._has_to_ask(view, pair, at_once=is_news or hurries):
-                    self._exchange(view, pair)
-            except Exception:
-                log.exception("an unexpected error in the exchange with the other cluster")
+        news = _news(view)
+        is_news = news != self._reported
+        if is_news:
+            self._reported = news
+            self._changed_at = began
+        hurries = pair is not None and pair.step is not Step.SETTLED and began - self._changed_at < _HURRIES_FOR
+        if pair is not None and self._has_to_ask(view, pair, at_once=is_news or hurries):
+            self._exchange(view, pair)
+        return began + (_WHILE_CHANGING if hurries else EVERY) - self._services.clock.now()
 
     def _has_to_ask(self, view: View, pair: Pair, *, at_once: bool) -> bool:
         if _lacks_clearance(view, pair):
@@ -127,10 +118,10 @@ class Link:
             return False
         heard_at = self._services.published_state.contact.heard_at
         # The primary cluster asks regularly, and that serves both.
-        return at_once or pair.is_primary or heard_at is None or self._runner.clock.now() - heard_at > EVERY + 0.5
+        return at_once or pair.is_primary or heard_at is None or self._services.clock.now() - heard_at > EVERY + 0.5
 
     def _exchange(self, view: View, pair: Pair) -> None:
-        began = self._runner.clock.now()
+        began = self._services.clock.now()
         own = report_now(self._services, view, pair)
         targets = self._targets(view, pair)
         change_contact(
@@ -167,16 +158,15 @@ class Link:
 
         A member that is silent does not delay the news that this one has meanwhile.
         """
-        assert self._news is not None
         body = partner.write_report(own)
         calls = [ApiCall(name, url, "POST", schema.PAIR, body) for name, url in targets.items()]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
-        deadline = self._runner.clock.now() + _ANSWER_WITHIN
+        deadline = self._services.clock.now() + _ANSWER_WITHIN
         hurries = pair.step is not Step.SETTLED
         problems = []
-        while pending and self._runner.clock.now() < deadline and not self._runner.stopped():
+        while pending and self._services.clock.now() < deadline and not self._services.tasks.stopped():
             was_answered = self._services.published_state.contact.asked_since is None
-            if self._news.is_set() or (was_answered and hurries):
+            if self._services.tasks.is_due(_TASK) or (was_answered and hurries):
                 return []
             pending[0].answer(_LOOK)
             for call in list(pending):
@@ -216,7 +206,3 @@ def note_repositories(services: SharedServices, view: View, primary: Report) -> 
 
 def _lacks_clearance(view: View, pair: Pair) -> bool:
     return pair.is_primary and not superseded.is_cleared(view)
-
-
-def start(runner: LongCommands, _leads: Callable[[], bool]) -> None:
-    runner.services.published_state.view_listeners.append(Link(runner).follow)

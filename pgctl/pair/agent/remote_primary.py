@@ -4,7 +4,8 @@ import socket
 from contextlib import suppress
 
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document
 from pgctl.ha.replication import remote_primary
 from pgctl.model import hazards, inspection
 from pgctl.model import lsn as lsns
@@ -35,18 +36,18 @@ ON collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(d
 WHERE collversion <> pg_collation_actual_version(c.oid)"""
 
 
-def examine(runner: LongCommands, _command: Command) -> Document:
+def examine(services: SharedServices, _command: Command) -> Document:
     """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
-    view = runner.services.published_state.last_view
+    view = services.published_state.last_view
     upstream = remote_primary.upstream(view)
     if upstream is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
         return Examination()._asdict()
-    instance = runner.server.configured()
-    hazard, losses = _harm_of_promotion(runner, view.last_read)
+    instance = services.server.configured()
+    hazard, losses = _harm_of_promotion(services, view.last_read)
     hosts = [_ask(instance, Upstream(upstream.name, host.strip(), upstream.port)) for host in upstream.host.split(",")]
     states = {state for state, _ in hosts}
     remote = next(state for state in (Remote.WRITABLE, Remote.STANDBY, Remote.UNKNOWN, Remote.STOPPED) if state in states)
-    positions = runner.server.positions(Seconds(_CONNECT_WITHIN))
+    positions = services.server.positions(Seconds(_CONNECT_WITHIN))
     replayed = positions.replay_lsn or Lsn(0)
     has_most = replayed >= max(positions.lsn or 0, *(position for _, position in hosts))
     timeline = positions.timeline or view.server.timeline or 1
@@ -54,17 +55,17 @@ def examine(runner: LongCommands, _command: Command) -> Document:
     return Examination(remote, has_all_wal, hazard or "", losses)._asdict()
 
 
-def _harm_of_promotion(runner: LongCommands, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
+def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
     """Returns this member's hazard, and what its promotion loses.
 
     The remote primary has no agent to ask, so it is taken to have all that its catalogs name, in the recorded versions.
     """
-    published = runner.services.published_state
+    published = services.published_state
     published.repeat_trials()
     findings = {"pgctl": inspection.to_mapping(published.inspection)}
-    own = PeerStatus(runner.services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", body=findings)
+    own = PeerStatus(services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", body=findings)
     try:
-        recorded = Inspection(collations=_recorded_collations(runner.server.configured()), failures=())
+        recorded = Inspection(collations=_recorded_collations(services.server.configured()), failures=())
     except ServerError as error:
         return f"could not read its catalogs ({error.message})", hazards.losses(own)
     remote = PeerStatus(remote_primary.NAME, True, body={"pgctl": inspection.to_mapping(recorded)})
@@ -108,16 +109,16 @@ def _ends_with_shutdown(instance: Instance, timeline: int, end: Lsn) -> bool:
     return False
 
 
-def own_superuser(runner: LongCommands, _command: Command) -> Document:
+def own_superuser(services: SharedServices, _command: Command) -> Document:
     """Gives the superuser the password of this member's file, in a cluster that `pgctl setup` made from another server.
 
     Until its promotion such a cluster has that server's roles, and its agents log in over the socket without a password.
     """
-    instance = runner.server.configured()
-    if not renewal.has_ca(runner.own.read()) or not instance.options.use_unix_socket:
+    instance = services.server.configured()
+    if not renewal.has_ca(services.own.read()) or not instance.options.use_unix_socket:
         return {"changed": False}
-    if runner.services.published_state.last_view.server.phase is not Phase.PRIMARY:
-        raise RequestRefused(f"{runner.services.name} is not the primary")
+    if services.published_state.last_view.server.phase is not Phase.PRIMARY:
+        raise RequestRefused(f"{services.name} is not the primary")
     deadline = instance.after(_WITHIN)
     with suppress(ServerError), connection.local(instance, "promotion", deadline, host="localhost"):
         return {"changed": False}

@@ -5,7 +5,8 @@ from collections.abc import Callable, Mapping
 
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
 from pgctl.model import addresses, health, partner
@@ -41,10 +42,9 @@ def validate_report(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body, _REPORT_WITHIN)
 
 
-def answer_report(runner: LongCommands, command: Command) -> Document:
+def answer_report(services: SharedServices, command: Command) -> Document:
     """Notes the other member's report, and answers with this one's."""
     _require_login(command)
-    services = runner.services
     view = services.published_state.last_view
     report = partner.read_report(command.body)
     pair = view.settings.pair
@@ -70,15 +70,15 @@ def validate_request(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body, _REQUEST_WITHIN)
 
 
-def answer_request(runner: LongCommands, command: Command) -> Document:
+def answer_request(services: SharedServices, command: Command) -> Document:
     """Raises PgctlError."""
     _require_login(command)
-    return _ACTIONS[str(command.body["action"])](runner, command)
+    return _ACTIONS[str(command.body["action"])](services, command)
 
 
-def _admit(runner: LongCommands, command: Command) -> Document:
+def _admit(services: SharedServices, command: Command) -> Document:
     """Makes a new cluster the partner of this one, and answers with what it needs to follow. It may ask again."""
-    cluster = runner.services.store.read(budget=_STORE_WITHIN)
+    cluster = services.store.read(budget=_STORE_WITHIN)
     try:
         asked = pair_setting.read(command.body.get("pair"))
     except ValueError as error:
@@ -92,15 +92,15 @@ def _admit(runner: LongCommands, command: Command) -> Document:
         if same := readiness.common_names(asked.members, (member.name for member in health.with_silent(cluster))):
             raise RequestRefused(f"{cluster.scope} has a member {same[0]} too", hint="Name this one with --name.")
         pair = Pair(asked.id, asked.partner, first=True, members=asked.members)
-        cluster = cluster._replace(config=_admitting_both_sites(runner, cluster, command))
-        _store(runner, cluster, pair, command)
-    report = reports.own_report(runner.services.published_state.last_view, pair, cluster.scope)
+        cluster = cluster._replace(config=_admitting_both_sites(services, cluster, command))
+        _store(services, cluster, pair, command)
+    report = reports.own_report(services.published_state.last_view, pair, cluster.scope)
     return partner.write_report(report._replace(settings=cluster.config))
 
 
-def _admitting_both_sites(runner: LongCommands, cluster: Cluster, command: Command) -> Document | None:
+def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command) -> Document | None:
     theirs = json_values.text(command.body.get("network"))
-    place = addresses.host_port(runner.services.published_state.last_view.host.conn_url)
+    place = addresses.host_port(services.published_state.last_view.host.conn_url)
     if theirs is None or place is None or cluster.config is None:
         return cluster.config
     try:
@@ -109,35 +109,35 @@ def _admitting_both_sites(runner: LongCommands, cluster: Cluster, command: Comma
         raise RequestRefused(f"the networks of the two sites are not known: {error}") from error
 
 
-def _switch(runner: LongCommands, command: Command) -> Document:
+def _switch(services: SharedServices, command: Command) -> Document:
     """Requests a planned switch, if both clusters are ready for it."""
     allow_hazard = json_values.flag(command.body.get("allow_hazard"))
-    answers = () if allow_hazard else _repeat_trials(runner)
-    view, cluster, pair = _as_leader(runner)
+    answers = () if allow_hazard else _repeat_trials(services)
+    view, cluster, pair = _as_leader(services)
     if not pair.is_primary:
         raise RequestRefused(f"{cluster.scope} is the standby cluster")
-    contact = runner.services.published_state.contact
-    own = link.report_now(runner.services, view, pair)
-    seen = partner.link_of(contact._replace(own=own), runner.clock.now())
+    contact = services.published_state.contact
+    own = link.report_now(services, view, pair)
+    seen = partner.link_of(contact._replace(own=own), services.clock.now())
     tried = None if seen is None else readiness.with_trials(seen, answers)
     if (why := readiness.switch_obstacle(pair, tried, allow_hazard=allow_hazard)) is not None:
         raise RequestRefused(why)
-    _store(runner, cluster, protocol.requested_switch(pair, view.me), command)
+    _store(services, cluster, protocol.requested_switch(pair, view.me), command)
     return {"term": pair.term.number + 1, "requests": pair.requests + 1}
 
 
-def _repeat_trials(runner: LongCommands) -> tuple[PeerStatus, ...]:
+def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
     """Has both leaders try again what a change of primary needs, and returns their answers."""
-    seen = partner.link_of(runner.services.published_state.contact, runner.clock.now())
+    seen = partner.link_of(services.published_state.contact, services.clock.now())
     if seen is None or readiness.is_broken(seen):
         return ()
     path = schema.with_trials(_TRIALS_WITHIN)
-    return runner.services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
+    return services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
-def _promote(runner: LongCommands, command: Command) -> Document:
+def _promote(services: SharedServices, command: Command) -> Document:
     """Promotes this cluster without its partner's consent."""
-    view, cluster, pair = _as_leader(runner, in_pause=True)
+    view, cluster, pair = _as_leader(services, in_pause=True)
     promoted = protocol.forced(view, pair)
     if promoted.term != pair.term:
         if cluster.settings.pause:
@@ -145,29 +145,29 @@ def _promote(runner: LongCommands, command: Command) -> Document:
         if not view.server.queried:
             raise RequestRefused(f"the server of {view.me} does not run", hint="`pgctl explain` says why.")
     if promoted != pair:
-        _store(runner, cluster, promoted, command)
+        _store(services, cluster, promoted, command)
     log.warning("an operator lets this cluster accept writes without %s  by=%s", pair.partner, command.requested_by)
-    link.change_contact(runner.services, pair, lambda contact: contact._replace(vouched_at=runner.clock.now()))
-    runner.services.wakeup.set()
+    link.change_contact(services, pair, lambda contact: contact._replace(vouched_at=services.clock.now()))
+    services.wakeup.set()
     return {"term": promoted.term.number}
 
 
-def _withdraw(runner: LongCommands, command: Command) -> Document:
+def _withdraw(services: SharedServices, command: Command) -> Document:
     """Makes this a standby cluster again, after an emergency promotion that its partner has not confirmed."""
-    view, cluster, pair = _as_leader(runner, in_pause=True)
+    view, cluster, pair = _as_leader(services, in_pause=True)
     record = protocol.withdrawn(view, cluster, pair)
     if record is None:
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"{cluster.scope} has no promotion that {pair.partner} has yet to learn of", hint=hint)
-    _store(runner, cluster, record, command)
+    _store(services, cluster, record, command)
     log.warning("an operator has withdrawn the promotion of this cluster  by=%s", command.requested_by)
     return {"term": record.term.number}
 
 
-def _as_leader(runner: LongCommands, *, in_pause: bool = False) -> tuple[View, Cluster, Pair]:
+def _as_leader(services: SharedServices, *, in_pause: bool = False) -> tuple[View, Cluster, Pair]:
     """Reads the DCS. In maintenance mode there may be no leader, and then any member will do `in_pause`."""
-    view = runner.services.published_state.last_view
-    cluster = runner.services.store.read(budget=_STORE_WITHIN)
+    view = services.published_state.last_view
+    cluster = services.store.read(budget=_STORE_WITHIN)
     pair = cluster.settings.pair
     if pair is None:
         raise RequestRefused(f"{cluster.scope} has no partner")
@@ -176,20 +176,20 @@ def _as_leader(runner: LongCommands, *, in_pause: bool = False) -> tuple[View, C
     return view, cluster, pair
 
 
-def _store(runner: LongCommands, cluster: Cluster, pair: Pair, command: Command) -> None:
+def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Command) -> None:
     if cluster.config is None:
         raise RequestRefused(f"the DCS has no settings of {cluster.scope}", hint="Try again once its leader has run.")
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
     if not pair.is_primary:
         document.setdefault("standby_cluster", following.leader_section(pair))
-    written = runner.services.store.change_config(cluster, document, Change.PROTOCOL, budget=_STORE_WITHIN)
+    written = services.store.change_config(cluster, document, Change.PROTOCOL, budget=_STORE_WITHIN)
     if not isinstance(written, Applied):
         raise RequestRefused("the settings were changed at this moment", hint="Try again.")
     log.info("stored the record of the pair  term=%d step=%s by=%s", pair.term.number, pair.step, command.requested_by)
-    runner.services.wakeup.set()
+    services.wakeup.set()
 
 
-_ACTIONS: Mapping[str, Callable[[LongCommands, Command], Document]] = {
+_ACTIONS: Mapping[str, Callable[[SharedServices, Command], Document]] = {
     "admit": _admit,
     "switch": _switch,
     "promote": _promote,

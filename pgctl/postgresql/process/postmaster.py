@@ -22,7 +22,7 @@ from pgctl.postgresql.process import controldata
 from pgctl.primitives import linux
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError, explained
-from pgctl.primitives.threads import OwnThread
+from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, show_seconds
 
 log = logging.getLogger(__name__)
@@ -225,16 +225,24 @@ class ServesLately:
         self._pid_file, self._clock = pid_file, clock
         self._last: tuple[Postmaster | None, bool] = (None, False)
         self._until = Instant(0)
-        self._reader = OwnThread("postmaster.pid")
+        self._reading: Call[bool] | None = None
 
     def __call__(self, postmaster: Postmaster) -> bool:
         (looked_at, served), now = self._last, self._clock.now()
         if looked_at is not postmaster or now >= self._until:
             self._until = Instant(now + _LATELY)  # other threads take the last answer meanwhile
-            reading = self._reader.begin(partial(serves, self._pid_file, postmaster))
-            served = reading.result() if reading is not None and reading.ended.wait(_READ_WITHIN) else is_alive(postmaster)
+            served = self._read(postmaster)
             self._last = postmaster, served
         return served
+
+    def _read(self, postmaster: Postmaster) -> bool:
+        if self._reading is None or self._reading.ended.is_set():
+            with suppress(RuntimeError):  # no thread can be started
+                reading = Call(partial(serves, self._pid_file, postmaster), "postmaster.pid")
+                self._reading = reading
+                if reading.ended.wait(_READ_WITHIN):
+                    return reading.result()
+        return is_alive(postmaster)
 
 
 def open_fd(postmaster: Postmaster | None) -> int | None:

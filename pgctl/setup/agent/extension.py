@@ -6,7 +6,7 @@ from pgctl.agent.api.access import Level
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, accepted, body_of, flag
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
 from pgctl.rest import schema
 from pgctl.setup import etcd_program
 from pgctl.setup.admission import Admission
@@ -27,12 +27,12 @@ def _check_restart_etcd(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, ETCD_WITHIN)
 
 
-def _answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
+def _answer(services: SharedServices, command: Command) -> Mapping[str, object]:
     """Admits a host, or restarts the local etcd; never both at once. Raises PgctlError."""
-    own, body = runner.own.read(), command.body
+    own, body = services.own.read(), command.body
     if command.path == schema.JOIN:
-        return Admission(runner.services.store, runner.clock).admit(body, own)._asdict()
-    return etcd_program.restart(own, runner.clock, dry_run=bool(body["dry_run"]))._asdict()
+        return Admission(services.store, services.clock).admit(body, own)._asdict()
+    return etcd_program.restart(own, services.clock, dry_run=bool(body["dry_run"]))._asdict()
 
 
 EXTENSION = Extension(
@@ -48,5 +48,5 @@ EXTENSION = Extension(
         schema.PROXY_CHECK: proxies.answer,
         schema.ROTATE: rotation.answer,
     },
-    periodic=(host_care.start, proxies.start),
+    tasks=(host_care.tasks,),
 )

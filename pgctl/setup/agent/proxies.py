@@ -4,23 +4,24 @@ Only root can start the proxies, so pgctl-proxy.service does that, and takes its
 proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import admission, renewal
-from pgctl.setup.proxy import services, standing
+from pgctl.setup.proxy import services as proxy_services
+from pgctl.setup.proxy import standing
 from pgctl.setup.proxy.standing import Standing
 
 _WANTED = Path("/run/pgctl/proxies.wanted")
-_EVERY, _WITHIN = 2.0, 20.0
+_WITHIN = 20.0
 
 
 def validate(change: ChangeRequest) -> AcceptedCommand:
@@ -32,25 +33,19 @@ def validate(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body, _WITHIN)
 
 
-def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
+def answer(services: SharedServices, command: Command) -> Mapping[str, object]:
     """Changes nothing."""
-    own, proxy = runner.own.read(), proxy_setting.read(command.body["proxy"])
+    own, proxy = services.own.read(), proxy_setting.read(command.body["proxy"])
     if not renewal.has_ca(own):
         return Standing(abstains="was not made by `pgctl setup` or `pgctl join`")._asdict()
     if proxy.hosts and standing.is_removed(admission.layout_of(own)):
         return Standing(abstains="had its proxies removed")._asdict()
     try:
         if proxy.hosts:
-            services.check(proxy)
+            proxy_services.check(proxy)
     except PgctlError as error:
         return Standing(error.message, error.hint)._asdict()
     return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours())._asdict()
-
-
-def start(runner: LongCommands, _leads: Callable[[], bool]) -> None:
-    if renewal.has_ca(own := runner.own.read()):
-        state, layout = runner.services.published_state, admission.layout_of(own)
-        runner.repeat(_EVERY, lambda: wake_follower(state.last_view.cluster, layout))
 
 
 def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTED) -> None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
 from pgctl.agent.shared.command_queue import Command
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
 from pgctl.model import addresses, health
 from pgctl.model.values import json_values
@@ -38,15 +38,15 @@ def validate(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body, _WITHIN)
 
 
-def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
+def answer(services: SharedServices, command: Command) -> Mapping[str, object]:
     """Raises PgctlError."""
-    own, body = runner.own.read(), command.body
+    own, body = services.own.read(), command.body
     if not renewal.has_ca(own) or own.source != admission.layout_of(own).configuration:
         raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
     if not own.rest.administrator.password:  # or anybody could send a secret
         raise RequestRefused("its file has no restapi.authentication")
     step, kind = Step(str(body["step"])), Secret(str(body["secret"]))
-    secret = _Passwords(runner) if kind is Secret.PASSWORDS else _Authority(runner)
+    secret = _Passwords(services) if kind is Secret.PASSWORDS else _Authority(services)
     if step is Step.TAKE:
         secret.take(body.get("new"), json_values.text(body.get("replaces")))
         log.info("took a new secret beside the old one  secret=%s", kind)
@@ -55,7 +55,7 @@ def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
     elif step is Step.SPREAD and body.get("to") == own.agent.name:  # a call would wait for this one to end
         secret.take(secret.newest(), None)
     elif step is Step.SPREAD:
-        _spread(runner, str(body.get("to")), {"secret": kind, "step": Step.TAKE, "new": secret.newest()})
+        _spread(services, str(body.get("to")), {"secret": kind, "step": Step.TAKE, "new": secret.newest()})
     elif step is Step.USE:
         secret.use()
     elif step is Step.FINISH:
@@ -64,35 +64,35 @@ def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
     return secret.progress()._asdict()
 
 
-def _spread(runner: LongCommands, name: str, body: Mapping[str, object]) -> None:
+def _spread(services: SharedServices, name: str, body: Mapping[str, object]) -> None:
     """The client verifies the member's certificate before the secret is sent."""
-    cluster = runner.services.published_state.last_view.cluster
+    cluster = services.published_state.last_view.cluster
     member = health.at_either_site(cluster, name) if cluster else None
-    ctl = runner.own.read().ctl
+    ctl = services.own.read().ctl
     if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")
     call = ApiCall(name, member.api_url or "", "POST", schema.ROTATE, body)
-    reply = runner.services.client.call(call, budget=_TAKEN_WITHIN)
+    reply = services.client.call(call, budget=_TAKEN_WITHIN)
     if reply.status != 200:
         raise PgctlError(f"{name} has not taken it", detail=reply.text)
 
 
 class _Host:
-    def __init__(self, runner: LongCommands) -> None:
-        self._runner, self._own = runner, runner.own.read()
+    def __init__(self, services: SharedServices) -> None:
+        self._services, self._own = services, services.own.read()
         self._layout = admission.layout_of(self._own)
 
     def _wait(self, problem: Callable[[], str | None]) -> None:
-        clock = self._runner.clock
+        clock = self._services.clock
         deadline = clock.now() + _IN_EFFECT_WITHIN
         while (found := problem()) is not None:
-            if clock.now() > deadline or self._runner.stopped():
+            if clock.now() > deadline or self._services.tasks.stopped():
                 raise PgctlError(found, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
             clock.sleep(_PAUSE)
 
     def _reload(self, holds: Callable[[Configuration], bool] = lambda _: True) -> None:
         """Waits until the agent, and with it the server, has read its files again."""
-        own, before = self._runner.own, self._runner.own.read()
+        own, before = self._services.own, self._services.own.read()
         own.ask_reload()
         self._wait(lambda: None if own.read() is not before and holds(own.read()) else "the agent does not apply its file")
 
@@ -151,7 +151,7 @@ class _Authority(_Host):
         return host.required_text(self._layout.ca_key)
 
     def take(self, new: object, replaces: str | None) -> None:
-        authority.take(self._layout, self._own.agent.name, str(new), replaces, self._runner.clock.wall())
+        authority.take(self._layout, self._own.agent.name, str(new), replaces, self._services.clock.wall())
         self._reload()
 
     def use(self) -> None:
@@ -181,6 +181,6 @@ class _Authority(_Host):
         authority.drop_previous(self._layout)
         self._reload()
         if self.progress().pending and (
-            problem := etcd_program.restart(self._own, self._runner.clock, dry_run=False).problem
+            problem := etcd_program.restart(self._own, self._services.clock, dry_run=False).problem
         ):
             raise PgctlError("its etcd cannot restart now", detail=problem)

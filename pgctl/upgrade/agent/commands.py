@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.long_commands import Document
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.ha.replication import upstream as upstreams
@@ -51,9 +52,9 @@ def finish(executor: CommandExecutor, command: Command, view: View) -> Reply | N
     return ended or executor.begin_long(command, view)
 
 
-def ask_host(runner: LongCommands, command: Command) -> Document | str:
+def ask_host(services: SharedServices, command: Command) -> Document | str:
     """Reports whether this host can upgrade or roll back, or removes what an upgrade has kept. In a thread of its own."""
-    server = runner.server
+    server = services.server
     if command.method == "DELETE":
         removed = on_server.data_upgrade(server).remove_former()
         return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
@@ -61,9 +62,9 @@ def ask_host(runner: LongCommands, command: Command) -> Document | str:
     if isinstance(former, Upstream):
         on_server.live_upgrade(server).check_rollback(former, command.deadline)
         return "the cluster could roll back"
-    budget = Seconds(command.deadline - runner.clock.now())
+    budget = Seconds(command.deadline - services.clock.now())
     major = json_values.integer(command.body.get("to"))
-    return write_host_report(on_server.report(server, major, budget, runner.stopped))
+    return write_host_report(on_server.report(server, major, budget, services.tasks.stopped))
 
 
 def _cancelled(view: ReadView, by: str) -> UpgradePlan | str:

@@ -12,8 +12,9 @@ import sys
 
 import pgctl
 from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import data_dir_lock, updates
-from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.agent.workers.long_commands import Document
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.setup import host
 from pgctl.upgrade.outdated import AgentRelease
@@ -30,7 +31,7 @@ def why_not(pid: int) -> str | None:
     return None if "Restart=always" in unit else "its unit lacks Restart=always"
 
 
-def answer(_runner: LongCommands, command: Command) -> Document:
+def answer(_services: SharedServices, command: Command) -> Document:
     """Reports the releases. Unless it is a dry run, an outdated agent then ends, perhaps before its answer has left."""
     release = AgentRelease(pgctl.__version__, updates.installed_version())
     if release.outdated:

@@ -4,6 +4,7 @@ import json
 import threading
 import time
 from collections.abc import Callable
+from dataclasses import fields
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,6 +18,8 @@ from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
@@ -498,6 +501,28 @@ class FakeMembers(MemberClient):
         return Response(200, {}, b"restarted successfully")
 
 
+def shared_services(**given) -> SharedServices:
+    """Has a clock, tasks, and what is given."""
+    clock = given.setdefault("clock", FakeClock())
+    return SharedServices(**{field.name: None for field in fields(SharedServices)} | {"tasks": Tasks(clock)} | given)
+
+
+class SteppedTasks(Tasks):
+    """The test keeps the time of these tasks, and stands in for the published state."""
+
+    def _keep_time(self) -> None:
+        pass
+
+    def see(self, view, seconds):
+        """Lets the seconds pass, and waits for the tasks that are due in each."""
+        for _ in range(seconds):
+            self.last_view = view
+            self.follow(view)
+            self.begin_due()
+            self.wait(PATIENCE)
+            self._clock.sleep(1)
+
+
 def rest_services(host: MemberConfig, clock: Clock | None = None) -> SimpleNamespace:
     """What the REST server of an agent without a loop works with."""
     clock, wakeup, lease = clock or SystemClock(), Wakeup(), SharedLease()
@@ -508,7 +533,7 @@ def rest_services(host: MemberConfig, clock: Clock | None = None) -> SimpleNames
         command_queue=CommandQueue(wakeup),
         lease=lease,
         promise=promise,
-        published_state=PublishedState("prod", host, clock.now(), clock.wall(), lease, promise),
+        published_state=PublishedState("prod", host, clock.now(), clock.wall(), lease, promise, Tasks(clock)),
         client=FakeMembers(),
         server=SimpleNamespace(positions=refuse_positions),
     )
@@ -528,8 +553,9 @@ class FakeAgent:
         )
         self.lease = SharedLease()
         self.promise = no_promise(self.lease)
+        self.tasks = Tasks(self.clock)
         self.published_state = PublishedState(
-            "prod", self.host, self.clock.now(), self.clock.wall(), self.lease, self.promise
+            "prod", self.host, self.clock.now(), self.clock.wall(), self.lease, self.promise, self.tasks
         )
         self.poolers = PoolerWorker(self.server)
         self.jobs = Jobs(
@@ -550,12 +576,14 @@ class FakeAgent:
             self.lease,
             self.promise,
             self.published_state,
+            self.tasks,
+            None,
             self.fence,
             fake_watchdog(self.device, self.clock, watchdog, run_dir),
             self.jobs,
-            LogicalSlotWorker(self.server.maintain_logical_slots),
+            LogicalSlotWorker(self.server.maintain_logical_slots, self.tasks),
             self.poolers,
-            Prober(lambda: self.server.configured(), self.clock, self.wakeup.set),
+            Prober(lambda: self.server.configured(), self.clock, self.wakeup.set, self.tasks),
             HostWatch(self.clock, self.wakeup.set, lambda budget: None, lambda: None),
         )
         self.driver = Driver(self.services, settings)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import AgentSnapshot, PublishedState
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, JobState, Lease, MemberConfig, View
@@ -89,7 +90,7 @@ STANDBY_CLUSTER = Settings(standby_cluster=StandbyCluster(host="10.9.9.9"))
 def blank(now: float = NOW, wall: float = WALL, lease: SharedLease | None = None, **more: object) -> PublishedState:
     """Of an agent that has had no cycle yet."""
     lease = lease or SharedLease()
-    return PublishedState("prod", host(), Instant(now), Wall(wall), lease, no_promise(lease), **more)
+    return PublishedState("prod", host(), Instant(now), Wall(wall), lease, no_promise(lease), Tasks(None), **more)
 
 
 def snapshot(

@@ -40,6 +40,7 @@ from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
+from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Seconds
 from tests.permissions import FOR_PRESENT_DATA
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
@@ -60,7 +61,9 @@ class JobRunner:
     def jobs(self) -> Jobs:
         poolers = PoolerWorker(self.server)
         return Jobs(
-            Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set), FUNCTIONS
+            Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set),
+            FUNCTIONS,
+            pool=Pool(spare=0),
         )
 
     def outcome(self, job: Job) -> JobState:

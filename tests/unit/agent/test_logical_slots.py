@@ -5,10 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream
-from pgctl.primitives.units import Seconds
-from tests.unit.agent.fakes import PATIENCE, eventually, no_thread
+from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually, no_thread
 
 A = Upstream("a", "192.0.2.1", 5432)
 B = Upstream("b", "192.0.2.2", 5432)
@@ -22,7 +22,8 @@ class Bench:
         self.go = threading.Semaphore(0)
         self.done: list[tuple[str, ...]] = []
         self.fails: tuple[str, ...] = ()
-        self.logical_slots = LogicalSlotWorker(self.work)
+        self.tasks = Tasks(FakeClock())
+        self.logical_slots = LogicalSlotWorker(self.work, self.tasks)
 
     def work(self, plan: LogicalPlan, stopped: Callable[[], bool]) -> tuple[LogicalResult, tuple[str, ...]]:
         assert self.go.acquire(timeout=PATIENCE)
@@ -38,7 +39,7 @@ class Bench:
         self.end()
 
     def end(self) -> None:
-        self.logical_slots.stop(PATIENCE)
+        self.tasks.wait(PATIENCE)
 
 
 def test_one_plan_is_worked_on_at_a_time() -> None:
@@ -66,11 +67,7 @@ def test_the_same_failure_is_told_once(caplog: pytest.LogCaptureFixture) -> None
     bench = Bench()
     bench.fails = ("create logical slot feed: wal_level is too low",)
     bench.play(LogicalPlan(read_xmins=("one",)), LogicalPlan(read_xmins=("two",)))
-    assert [record.message for record in caplog.records] == list(bench.fails)
-
-
-def test_one_that_was_never_needed_ends_at_once() -> None:
-    LogicalSlotWorker(lambda plan, stopped: (FOUND, ())).stop(Seconds(1))
+    assert [record.message for record in caplog.records] == [f'the task "logical slots" failed: {bench.fails[0]}']
 
 
 def test_without_a_thread_the_cycle_continues_and_a_later_plan_is_worked_on(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,19 +2,16 @@
 
 import queue
 import threading
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Instant
-from tests.unit.agent import snapshots
-from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread
+from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, shared_services
 
 PATH = "/work"
 
@@ -25,9 +22,8 @@ class Asked:
     def __init__(self, answers):
         self.clock = FakeClock()
         published = SimpleNamespace(last_view=SimpleNamespace(settings=Settings()))
-        self.commands = LongCommands(
-            SimpleNamespace(server=None, clock=self.clock, published_state=published), answers, None
-        )
+        self.services = shared_services(clock=self.clock, published_state=published)
+        self.commands = LongCommands(self.services, answers)
         self.replies: queue.Queue[Reply] = queue.Queue()
 
     def begin(self, path, body=None, method="POST", within=1e9):
@@ -58,7 +54,7 @@ def test_an_error_is_the_answer(error, status):
 def test_commands_of_a_kind_run_in_turn_and_late_ones_not_at_all():
     running, most, go_on = [], [], threading.Event()
 
-    def read(runner, command):
+    def read(services, command):
         running.append(1)
         most.append(len(running))
         assert go_on.wait(PATIENCE)
@@ -75,9 +71,9 @@ def test_commands_of_a_kind_run_in_turn_and_late_ones_not_at_all():
 def test_only_so_many_wait_and_the_agents_end_ends_the_first():
     begun = threading.Event()
 
-    def report(runner, command):
+    def report(services, command):
         begun.set()
-        while not runner.stopped():
+        while not services.tasks.stopped():
             threading.Event().wait(0.01)
         raise ServerError("pg_upgrade was cancelled")
 
@@ -85,7 +81,7 @@ def test_only_so_many_wait_and_the_agents_end_ends_the_first():
     assert asked.begin(PATH) is None and begun.wait(PATIENCE)
     refused = [asked.begin(PATH) for _ in range(6)]
     assert [reply and reply.status for reply in refused] == [None] * 4 + [503] * 2
-    asked.commands.stop(PATIENCE)
+    asked.services.tasks.stop()
     assert asked.replies.get(timeout=PATIENCE) == Reply(503, "pg_upgrade was cancelled")
 
 
@@ -93,28 +89,4 @@ def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
     monkeypatch.setattr(threading.Thread, "start", no_thread)
     asked = Asked({})
     assert asked.begin(PATH).status == 503
-    asked.commands.stop(PATIENCE)
-
-
-def test_periodic_work_sleeps_while_it_is_not_needed_and_still_ends_with_the_agent():
-    clock, calls, asleep = FakeClock(), queue.Queue(), queue.Queue()
-
-    class Observed(PublishedState):
-        def wake_when(self, condition, event):
-            super().wake_when(condition, event)
-            asleep.put(threading.current_thread())
-
-    published = Observed("demo", snapshots.host(), clock.now(), clock.wall(), None, None)
-    commands = LongCommands(SimpleNamespace(server=None, clock=clock, published_state=published), {}, None)
-    commands.repeat(0, lambda: calls.put(published.last_view.hazard), needed=lambda view: view.hazard)
-    thread = asleep.get(timeout=PATIENCE)
-    assert [calls.get_nowait()] == [""] and calls.empty(), "the first call may clean up"
-
-    published.set_view(replace(published.last_view, hazard="some"))
-    assert calls.get(timeout=PATIENCE) == "some"
-    published.set_view(replace(published.last_view, hazard=""))
-    asleep.get(timeout=PATIENCE)
-    assert list(calls.queue)[-1] == ""
-
-    commands.stop(PATIENCE)
-    assert not thread.is_alive()
+    asked.services.tasks.stop()

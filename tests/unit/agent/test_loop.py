@@ -240,7 +240,7 @@ def test_while_a_job_runs_the_store_is_left_alone_and_its_end_wakes_at_once(agen
     snapshot = agent.published_state.read()
     assert snapshot.decision.wake_at - snapshot.view.now > 1
     before = len(asked)
-    agent.watcher.start()
+    agent.tasks.start([agent.watcher.task])
     for number in range(30):
         other.put("leader", f"c{number}", budget=Seconds(1))
         other.put("failover", "{}", budget=Seconds(1))
@@ -250,7 +250,7 @@ def test_while_a_job_runs_the_store_is_left_alone_and_its_end_wakes_at_once(agen
     assert woken(agent, PATIENCE)
     assert any(shows("running") for _ in range(3)) and len(asked) - before <= 12
     agent.store.close()
-    agent.watcher.stop(PATIENCE)
+    agent.tasks.stop()
 
 
 def test_a_synchronous_leader_glances_at_its_server_and_leaves_the_store_alone(timed: LoopingAgent) -> None:

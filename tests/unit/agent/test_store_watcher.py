@@ -4,6 +4,7 @@ import select
 
 import pytest
 
+from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher, matters
 from pgctl.dcs.cluster_store import ClusterStore
@@ -48,7 +49,9 @@ def test_it_wakes_the_loop_for_a_change_and_when_the_store_is_back() -> None:
     store = ClusterStore(mine, "prod")
     watcher = StoreWatcher(store, wakeup)
     watcher.awaited = AwaitedChanges(known_members=frozenset({"a", "b"}))
-    watcher.start()
+    tasks = Tasks(clock)
+    tasks.start([watcher.task])
+    tasks.follow(None)
     other.put("leader", "b", budget=Seconds(1))
     assert wakes(wakeup)
     other.put("members/b", "{}", budget=Seconds(1))
@@ -58,5 +61,6 @@ def test_it_wakes_the_loop_for_a_change_and_when_the_store_is_back() -> None:
     assert not wakes(wakeup, within=0.3)
     shared_store.plan = lambda member, verb: Fault()
     assert wakes(wakeup)
+    tasks.stop()
     store.close()
-    watcher.stop(PATIENCE)
+    tasks.wait(PATIENCE)

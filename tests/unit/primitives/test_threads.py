@@ -1,12 +1,13 @@
-"""Helper threads: kept for their caller, taken by no other, and ended with it."""
+"""The threads of a pool are kept for its callers, and taken by no other."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial, wraps
 
 import pytest
 
-from pgctl.primitives.threads import Call
+from pgctl.primitives.threads import Call, Pool
 from tests.unit.agent.fakes import PATIENCE, eventually, no_thread
 
 
@@ -22,8 +23,14 @@ def in_a_new_thread(work):
 
 
 def with_new_helpers(test):
-    """Runs a test in a thread of its own. The main thread's helpers may still be busy with the calls of earlier tests."""
-    return wraps(test)(lambda *given, **fixtures: in_a_new_thread(partial(test, *given, **fixtures)))
+    """Runs a test in a thread that has reserved a pool."""
+
+    def run(**fixtures):
+        with closing(Pool(spare=8)) as pool:
+            pool.reserve()
+            test(**fixtures)
+
+    return wraps(test)(lambda **fixtures: in_a_new_thread(partial(run, **fixtures)))
 
 
 @with_new_helpers
@@ -38,17 +45,19 @@ def test_later_calls_need_no_new_thread_also_within_a_call_and_after_an_error(mo
     assert all(nested() is first for _ in range(50))
 
 
-def test_no_other_caller_takes_a_helper_and_it_ends_with_its_own():
-    own, other = result(threading.current_thread), in_a_new_thread(lambda: result(threading.current_thread))
-    other.join(PATIENCE)
-    assert other is not own and own.is_alive() and not other.is_alive()
+def test_no_other_caller_takes_a_thread_of_a_pool_and_it_ends_with_that():
+    with closing(Pool(spare=1)) as pool:
+        reserved = in_a_new_thread(lambda: pool.reserve() or result(threading.current_thread))
+        assert result(threading.current_thread) is not reserved and reserved.is_alive()
+    reserved.join(PATIENCE)
+    assert not reserved.is_alive()
 
 
 @with_new_helpers
 def test_calls_that_hang_delay_no_other_and_few_of_their_helpers_are_kept():
     released = threading.Event()
     calls = [Call(lambda: released.wait() and threading.current_thread(), "test") for _ in range(20)]
-    assert result(lambda: 5) == 5
+    other = result(threading.current_thread)
     released.set()
     assert all(each.ended.wait(PATIENCE) for each in calls) and result(lambda: 5) == 5
-    assert eventually(lambda: sum(each.result().is_alive() for each in calls) == 8)
+    assert eventually(lambda: other.is_alive() + sum(each.result().is_alive() for each in calls) == 8)

@@ -5,18 +5,18 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.setup import etcd_members
+from pgctl.setup import admission, etcd_members
 from pgctl.setup.agent.host_care import HostCare
+from tests.unit.agent.fakes import shared_services
 
 A, B, C = (EtcdStatus(name, f"https://{name}:2379") for name in "abc")
-NOW = (A._replace(leads=True), B, C)
 
 
-@pytest.mark.parametrize(
-    ("known", "read_again"), [((A, B), True), ((A, B, C._replace(problem="timed out")), True), ((A, B, C), False)]
-)
-def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, known, read_again):
-    monkeypatch.setattr(etcd_members.EtcdMembers, "poll", lambda *_: NOW)
-    state, own = SimpleNamespace(votes=known), SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
-    HostCare(lambda: own, state, None, lambda: None)._recheck_votes()
-    assert state.votes == (NOW if read_again else known)
+@pytest.mark.parametrize(("votes", "pause"), [((A, B), 5), ((A, B, C._replace(problem="timed out")), 5), ((A, B, C), 30)])
+def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, votes, pause):
+    monkeypatch.setattr(etcd_members.EtcdMembers, "poll", lambda *_: votes)
+    monkeypatch.setattr(admission, "name_etcd_hosts", lambda *_: None)
+    state = SimpleNamespace(votes=())
+    own = SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
+    assert HostCare(shared_services(published_state=state, own=SimpleNamespace(read=lambda: own))).read_votes() == pause
+    assert state.votes == votes

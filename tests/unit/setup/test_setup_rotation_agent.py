@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent.workers.long_commands import OwnConfiguration
+from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.config import build
 from pgctl.config.reader import Reader
 from pgctl.primitives.errors import RequestRefused

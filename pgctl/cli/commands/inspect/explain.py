@@ -25,7 +25,7 @@ _SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
 
 @options.command("explain")
 @options.cluster_and_members
-@click.option("-v", "--verbose", is_flag=True, help="Show every member in full, and why no earlier rule applied.")
+@click.option("-v", "--verbose", is_flag=True, help="Show every member in full, its tasks, and why no earlier rule applied.")
 def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> ExitCode:
     """Show why each member does what it does.
 
@@ -97,7 +97,7 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
 def render(explanations: Sequence[Mapping[str, object]], in_full: bool, *, earlier: bool = False) -> CommandOutput:
     """Returns the summary of the cluster, then a line or the whole explanation for each member.
 
-    `earlier` adds the rules that did not apply.
+    `earlier` adds the tasks, and the rules that did not apply.
     """
     rows = tuple(_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(explanations))

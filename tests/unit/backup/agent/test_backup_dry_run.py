@@ -5,29 +5,28 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup.agent import dry_run
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.primitives.errors import NotBegun
-from tests.unit.agent.fakes import PATIENCE, FakeClock
+from tests.unit.agent.fakes import PATIENCE, FakeClock, shared_services
 
 
 @pytest.fixture
-def runner(monkeypatch):
+def services(monkeypatch):
     clock = FakeClock()
     instance = Instance(
         PostgresSection("/nowhere"), "prod", "b", clock, {}, options=Options(section={"backup_directory": "/b"})
     )
     monkeypatch.setattr(dry_run, "_checks", {})
     monkeypatch.setattr(dry_run, "_ANSWER_WITHIN", 0.01)
-    found = LongCommands(SimpleNamespace(server=SimpleNamespace(configured=lambda: instance), clock=clock), {}, None)
+    found = shared_services(server=SimpleNamespace(configured=lambda: instance), clock=clock)
     yield found
-    found.stop(PATIENCE)
+    found.tasks.stop()
 
 
-def test_progress_then_the_error_and_no_work_for_a_client_that_is_gone(runner, monkeypatch):
+def test_progress_then_the_error_and_no_work_for_a_client_that_is_gone(services, monkeypatch):
     begun, may_end, seen = threading.Event(), threading.Event(), []
 
     def prepare(instance, goal, source, *, dry_run):
@@ -38,12 +37,12 @@ def test_progress_then_the_error_and_no_work_for_a_client_that_is_gone(runner, m
         raise NotBegun("a hole", hint="Take a backup.")
 
     monkeypatch.setattr(dry_run.base_backup, "prepare", prepare)
-    dry_run.poll(runner, "one", None)
+    dry_run.poll(services, "one", None)
     assert begun.wait(PATIENCE)
-    assert dry_run.poll(runner, "one", None) == {"progress": "segment 7"}
+    assert dry_run.poll(services, "one", None) == {"progress": "segment 7"}
     assert len(seen) == 1 and not seen[0].cancelled()
     may_end.set()
     monkeypatch.setattr(dry_run, "_ANSWER_WITHIN", PATIENCE)
-    assert dry_run.poll(runner, "one", None) == {"error": "a hole", "detail": "", "hint": "Take a backup."}
-    runner.clock.sleep(60)
+    assert dry_run.poll(services, "one", None) == {"error": "a hole", "detail": "", "hint": "Take a backup."}
+    services.clock.sleep(60)
     assert seen[0].cancelled()

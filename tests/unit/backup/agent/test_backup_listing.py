@@ -1,8 +1,6 @@
 """Base backups are listed on request, and periodically by the leader."""
 
 import json
-import queue
-import threading
 
 from pgctl.backup.agent import listing
 from pgctl.backup.agent.extension import EXTENSION
@@ -10,7 +8,8 @@ from pgctl.backup.rules.catalog import Backup, BackupList, read_backups, write_b
 from pgctl.model.lsn import Lsn
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.rest import schema
-from tests.unit.agent.fakes import PATIENCE
+from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
+from tests.unit.agent.snapshots import cluster, primary, snapshot, standby
 from tests.unit.agent.test_long_commands import Asked
 
 BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 42, "77"),))
@@ -25,11 +24,13 @@ def test_the_list_is_read_back_as_it_was(monkeypatch):
 
 
 def test_only_a_leader_polls_for_its_last_backup(monkeypatch):
-    leads, polls = [False, False, True, True, True], queue.Queue()
-    monkeypatch.setattr(listing, "_FIRST", 0.001)
-    monkeypatch.setattr(listing, "read", lambda server, cancelled: polls.put(len(leads)))
-    asked, done = Asked({}), threading.Event()
-    listing.watch(asked.commands, lambda: leads.pop(0) if leads else done.set())
-    assert done.wait(PATIENCE)
-    asked.commands.stop(PATIENCE)
-    assert [polls.get_nowait(), polls.empty()] == [2, True], "the first time that it is the leader, and not again for long"
+    polls = []
+    monkeypatch.setattr(listing, "read", lambda server, cancelled: polls.append(1))
+    tasks = SteppedTasks(FakeClock())
+    tasks.start([listing.task(shared_services(tasks=tasks, published_state=tasks))])
+    tasks.see(snapshot(standby(), cluster()).view, 100)
+    assert not polls
+    tasks.see(snapshot(primary(), cluster("a"), leads=True).view, 500)
+    tasks.see(snapshot(standby(), cluster()).view, 1000)
+    tasks.stop()
+    assert len(polls) == 1, "the first time that it is the leader, and not again for long"

@@ -1,0 +1,217 @@
+"""Runs the agent's work beside the loop as named tasks, and keeps the last result of each.
+
+A task has a thread only while it runs, so one that hangs delays no other, and one that is not needed costs nothing. No task
+runs twice at the same time. A task fails by raising PgctlError.
+"""
+
+import logging
+import math
+import threading
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+from pgctl.ha.types.view import View
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.threads import Call, Pool
+from pgctl.primitives.units import Backoff, Instant, Seconds
+
+log = logging.getLogger(__name__)
+
+NEVER = math.inf
+_SPARE_THREADS = 4
+_WITHOUT_THREAD = 0.2
+"""Seconds by which a task is postponed while the process can start no more threads."""
+
+
+class Task(NamedTuple):
+    """A task is a row in the table of the core or of a feature."""
+
+    name: str
+    work: Callable[[], float | None]
+    """It may return the seconds until its next run, in place of `every`. It must end once `Tasks.stopped` says so."""
+    every: float = NEVER
+    """Seconds from the end of a run to the next one."""
+    condition: Callable[[View], object] = lambda view: True
+    """The task is repeated while this value is true. It also runs after each change of the value, so it can clean up.
+
+    The loop computes it for each view, so it must do no I/O.
+    """
+    delay: float = 0.0
+    """Seconds from a change of the condition to that run."""
+    backoff: Backoff | None = None
+    """It takes the place of `every` after a failure."""
+
+
+class TaskResult(NamedTuple):
+    """`error` is that of the last run. The task has failed `failures` times in a row, first at `failing_since`."""
+
+    began_at: Instant
+    ended_at: Instant
+    error: PgctlError | None = None
+    failures: int = 0
+    failing_since: Instant | None = None
+
+
+@dataclass(slots=True)
+class TaskState:
+    """Only `Tasks` changes the fields. `circumstances` is the last value of the condition, or None if that was false."""
+
+    task: Task
+    circumstances: object = None
+    due_at: float = NEVER
+    running_since: Instant | None = None
+    last: TaskResult | None = None
+
+
+class Tasks:
+    """Any thread may call the methods. None but `wait` blocks."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.pool = Pool(_SPARE_THREADS)
+        self._clock = clock
+        self._table: tuple[TaskState, ...] = ()
+        self._states: dict[str, TaskState] = {}
+        self._calls: list[Call[None]] = []
+        self._lock = threading.Lock()
+        self._plan_changed = threading.Event()
+        self._wake_at = NEVER
+        self._is_stopped = False
+
+    def start(self, table: Iterable[Task]) -> None:
+        """Runs these tasks, from the next view on."""
+        self._table = tuple(map(TaskState, table))
+        self._states.update((state.task.name, state) for state in self._table)
+        self.spawn("tasks", self._keep_time)
+        self.pool.fill()
+
+    def follow(self, view: View) -> None:
+        """Plans a run of each task whose condition has changed."""
+        for state in self._table:
+            try:
+                circumstances = state.task.condition(view) or None
+            except Exception as error:  # noqa: BLE001 - a fault in a task must not end the cycle
+                self._note_failure(state, self._clock.now(), error)
+                continue
+            if circumstances != state.circumstances:
+                with self._lock:
+                    state.circumstances = circumstances
+                    self._plan(state, state.task.delay)
+
+    def run_now(self, name: str, work: Callable[[], None]) -> bool:
+        """Begins a task for which a cycle asks. Returns False if its last run has not ended, or if it gets no thread."""
+        task = Task(name, work)
+        with self._lock:
+            state = self._states.setdefault(name, TaskState(task))
+            return state.running_since is None and self._begin(state, task)
+
+    def spawn(self, name: str, work: Callable[[], None]) -> Call[None]:
+        """Begins work that reports its own result, such as the answer to a request. Raises RuntimeError."""
+        with self._lock:
+            return self._call(name, work)
+
+    def states(self) -> tuple[TaskState, ...]:
+        """Returns the tasks of the table, and then those for which a cycle has asked."""
+        return tuple(self._states.values())
+
+    def is_due(self, name: str) -> bool:
+        """Returns whether the next run of that task is due. While it runs, this means that its condition has changed."""
+        return self._states[name].due_at <= self._clock.now()
+
+    def stopped(self) -> bool:
+        """Returns whether the agent is stopping, so that running work must end."""
+        return self._is_stopped
+
+    def stop(self) -> None:
+        """Begins no more tasks of the table, and cancels all running work."""
+        self._is_stopped = True
+        self.pool.close()
+        self._plan_changed.set()
+
+    def wait(self, longest: Seconds, *, but: str = "") -> None:
+        """Waits for the end of all running work, but that of this name."""
+        until = self._clock.now() + longest
+        for call in self._calls:
+            if call.name != but:
+                call.ended.wait(max(0.0, until - self._clock.now()))
+
+    def begin_due(self) -> float:
+        """Begins the tasks that are due, and returns the seconds until the next one is."""
+        with self._lock:
+            now = self._clock.now()
+            for state in self._table:
+                if state.due_at <= now and state.running_since is None:
+                    state.due_at = NEVER
+                    if not self._begin(state, state.task):
+                        state.due_at = now + _WITHOUT_THREAD
+            self._wake_at = min((state.due_at for state in self._table if state.running_since is None), default=NEVER)
+            return self._wake_at - now
+
+    def _keep_time(self) -> None:
+        while not self._is_stopped:
+            pause = self.begin_due()
+            self._plan_changed.wait(None if pause == NEVER else pause)
+            self._plan_changed.clear()
+
+    def _run(self, state: TaskState, task: Task, began: Instant) -> None:
+        try:
+            pause = task.work()
+            self._note_success(state, began)
+        except Exception as error:  # noqa: BLE001 - it is the task's result
+            failures = self._note_failure(state, began, error)
+            pause = task.backoff.after(failures) if task.backoff else None
+        if pause is None:
+            pause = task.every
+        with self._lock:
+            state.running_since = None
+            self._plan(state, pause if state.circumstances else NEVER)
+
+    def _note_success(self, state: TaskState, began: Instant) -> None:
+        if state.last is not None and state.last.error is not None:
+            log.info('the task "%s" no longer fails', state.task.name)
+        state.last = TaskResult(began, self._clock.now())
+
+    def _note_failure(self, state: TaskState, began: Instant, raised: Exception) -> int:
+        """Keeps the error, and logs it unless the last run had the same. Returns the number of failures in a row."""
+        now = self._clock.now()
+        last = state.last or TaskResult(began, now)
+        if isinstance(raised, PgctlError):
+            error = PgctlError(raised.message, detail=raised.detail, hint=raised.hint)  # without the frames of the run
+            if str(error) != str(last.error) and not self._is_stopped:
+                log.warning('the task "%s" failed: %s', state.task.name, error.with_hint)
+        else:
+            error = PgctlError(f"an unexpected {type(raised).__name__}", hint="The member's log has the details.")
+            if str(error) != str(last.error):
+                log.error('an unexpected error ended the task "%s"', state.task.name, exc_info=raised)
+        state.last = TaskResult(began, now, error, last.failures + 1, last.failing_since or now)
+        return last.failures + 1
+
+    # --- with the lock held -------------------------------------------------------------------------------------------
+
+    def _plan(self, state: TaskState, pause: float) -> None:
+        state.due_at = min(state.due_at, self._clock.now() + pause)
+        if state.due_at < self._wake_at:
+            self._plan_changed.set()
+
+    def _begin(self, state: TaskState, task: Task) -> bool:
+        now = self._clock.now()
+        try:
+            self._call(task.name, partial(self._run, state, task, now))
+        except RuntimeError:  # no thread can be started, but that of another task will soon be idle
+            return False
+        state.running_since = now
+        return True
+
+    def _call(self, name: str, work: Callable[[], None]) -> Call[None]:
+        call = Call(partial(_log_unexpected, name, work), name, self.pool)
+        self._calls = [*(each for each in self._calls if not each.ended.is_set()), call]
+        return call
+
+
+def _log_unexpected(name: str, work: Callable[[], None]) -> None:
+    try:
+        work()
+    except Exception:
+        log.exception('an unexpected error ended "%s"', name)

@@ -1,0 +1,107 @@
+"""When a task runs, what is kept of its result, and what `explain` shows of that."""
+
+import threading
+from dataclasses import replace
+
+from pgctl.agent.api import status
+from pgctl.agent.shared.tasks import Task, Tasks
+from pgctl.cli.views import explain
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Backoff, show_seconds
+from tests.unit.agent import snapshots
+from tests.unit.agent.fakes import PATIENCE, FakeClock, SteppedTasks, eventually, no_thread
+
+
+class Timed(SteppedTasks):
+    """Has one task, whose condition is the view itself. `runs` has the second of each run."""
+
+    def __init__(self, *outcomes, **row):
+        super().__init__(FakeClock())
+        self.runs = []
+        self._outcomes = list(outcomes)
+        self._began = self._clock.now()
+        self.pool.close()
+        self.start([Task("sweep", self._work, **{"condition": lambda view: view} | row)])
+
+    def _work(self):
+        self.runs.append(self._clock.now() - self._began)
+        outcome = self._outcomes.pop(0) if self._outcomes else None
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    def explained(self):
+        snapshot = replace(snapshots.snapshot(snapshots.primary(), snapshots.cluster()), tasks=self.states)
+        lines = explain.in_full(status.explain(snapshot, self._clock.now()), earlier=True)
+        return " ".join(lines[lines.index("  Tasks:") + 1].split())
+
+
+def test_a_task_runs_while_it_is_needed_and_once_after_each_change():
+    tasks = Timed(every=10, delay=2)
+    tasks.see(False, 100)
+    assert tasks.explained() == "sweep not needed"
+    tasks.see("primary", 15)
+    tasks.see("standby", 15)
+    tasks.see(None, 100)
+    assert tasks.runs == [102, 112, 117, 127, 132]
+
+
+def test_a_condition_that_keeps_changing_does_not_keep_a_task_from_running():
+    tasks = Timed(delay=3)
+    for view in range(1, 9):
+        tasks.see(view, 1)
+    assert tasks.runs == [3, 7]
+
+
+def test_failures_back_off_are_logged_once_and_end_with_a_success(caplog):
+    tasks = Timed(*[ServerError("no space")] * 4, 3, every=50, backoff=Backoff(10, 40))
+    tasks.see(True, 90)
+    assert tasks.explained() == f"sweep failed {show_seconds(20)} ago, next in {show_seconds(20)}: no space"
+    tasks.see(True, 80)
+    assert tasks.runs == [0, 10, 30, 70, 110, 113, 163]
+    assert tasks.explained().startswith("sweep ran ")
+    assert caplog.text.count('the task "sweep" failed: no space') == 1
+
+
+def test_the_text_of_an_unexpected_error_stays_in_the_log(caplog):
+    tasks = Timed(KeyError("secret"), every=5)
+    tasks.see(True, 1)
+    assert tasks.explained().endswith(": an unexpected KeyError") and "secret" in caplog.text
+    tasks.see(True, 5)
+    assert tasks.runs == [0, 5]
+
+
+def test_a_faulty_condition_does_not_end_the_cycle():
+    tasks = Timed(condition=lambda view: 1 / view)
+    tasks.see(0, 1)
+    assert tasks.explained().endswith("ZeroDivisionError")
+
+
+def test_a_task_that_gets_no_thread_runs_later(monkeypatch):
+    tasks = Timed()
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", no_thread)
+        tasks.see(True, 3)
+    tasks.see(True, 3)
+    assert tasks.runs == [3]
+
+
+def test_tasks_that_hang_delay_no_other_and_do_not_run_twice():
+    released = threading.Event()
+    hanging = []
+    quick = []
+    table = [Task(f"hangs {n}", lambda: hanging.append(1) or released.wait(), 0, lambda view: view) for n in range(20)]
+    tasks = Tasks(SystemClock())
+    tasks.start([*table, Task("quick", lambda: quick.append(1), every=0.001)])
+    tasks.follow("one")
+    assert eventually(lambda: len(hanging) == 20)
+    assert not tasks.is_due("hangs 0")
+    tasks.follow("another")
+    quick.clear()
+    assert eventually(lambda: len(quick) > 20)
+    assert len(hanging) == 20 and tasks.is_due("hangs 0")
+    tasks.stop()
+    released.set()
+    tasks.wait(PATIENCE)
+    assert not any(state.running_since for state in tasks.states()[:20])
