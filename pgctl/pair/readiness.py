@@ -60,6 +60,19 @@ def restart_would_wait(pair: Pair, link: Link | None) -> bool:
     return pair.is_primary and pair.partner_may_be_promoted and not is_answered
 
 
+def describe_waiting_restart(scope: str, pair: Pair) -> str:
+    return (
+        f"after a power cut or a stop of all its servers, {scope} may accept no writes until {pair.partner} answers. "
+        f"`pgctl promote-cluster` declares {pair.partner} lost"
+    )
+
+
+def terms_conflict(link: Link) -> bool:
+    """Returns whether the clusters have different terms of one number, which an earlier release does not resolve."""
+    theirs = link.own.term if link.partner is None else link.partner.term
+    return theirs.number == link.own.term.number and theirs != link.own.term
+
+
 def lag_of(link: Link) -> Lag | None:
     """Returns the lag as the primary cluster has last measured it."""
     return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag
@@ -71,6 +84,8 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
         return f"{pair.partner} does not answer"
     if obstacle := link.own.obstacle or link.partner.obstacle:
         return obstacle
+    if terms_conflict(link):
+        return "the clusters disagree on their last change of roles"
     if link.own.term != link.partner.term:
         return "a change of roles is under way"
     if same := common_names(link.own.members, link.partner.members):

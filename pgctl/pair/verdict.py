@@ -102,6 +102,15 @@ def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]
         yield Fact(problem, evidence, remedy, follows=(("remote-primary", ""),))
 
 
+def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+    if readiness.terms_conflict(link) and not readiness.is_broken(link):
+        yield Fact(
+            f"{reading.scope} and {pair.partner} disagree on their last change of roles",
+            f"they have different records of term {link.own.term.number}",
+            "upgrade pgctl on the hosts of both sites, and the agents resolve this",
+        )
+
+
 def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
     for name in readiness.common_names(link.own.members, pair.members):
         remedy = "on one of the two hosts run `pgctl leave`, and join again with --name"
@@ -143,6 +152,8 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     yield _STANDBY_CLUSTER if pair.is_primary else _FOLLOWS, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
         yield _AT_RISK, at_risk(reading.scope, pair, link)
+    if link is not None and link.own.cleared_ago is not None and readiness.restart_would_wait(pair, link):
+        yield "Restart", readiness.describe_waiting_restart(reading.scope, pair)
     if left_behind := _left_behind(cluster, pair):
         yield "Left behind", left_behind
 
@@ -151,7 +162,8 @@ def _partner_line(pair: Pair, link: Link | None) -> str:
     if link is None:
         return f"{pair.partner}; the leader has not said how that is"
     if link.partner is None or readiness.is_broken(link):
-        return f"{pair.partner}, which has not answered for {show_span(link.silent_for)}"
+        declared = ", and is declared lost" if pair.partner_lost else ""
+        return f"{pair.partner}, which has not answered for {show_span(link.silent_for)}{declared}"
     state = f"{pair.partner}, {link.partner.running} of {len(link.partner.members)} members"
     if (lag := readiness.lag_of(link)) is not None:
         state += f", {show_seconds(lag.seconds)} behind" if pair.is_primary else f", {show_seconds(lag.seconds)} ahead"
@@ -193,7 +205,7 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
     if not losses:
         return None
     *_, amount, member = max(losses)
-    took_over = f"which took over at {show_moment(since)}"
+    took_over = f"which {'got its role back' if pair.term.is_withdrawal else 'took over'} at {show_moment(since)}"
     return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
 
 
@@ -226,6 +238,8 @@ CHECKS = (
     Check("pair-link", _ERROR, _LOST_WITH_SITE, _paired(_broken_link), Impact.RISK, after="standby"),
     Check("remote-primary", _ERROR, _LOST_WITH_SITE, stored(_remote_primary), Impact.RISK, after="standby"),
     Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _paired(_standby_cluster), Impact.RISK, after="standby"),
+    Check("pair-terms", _ERROR, "Settings do not reach the standby cluster, and a switchover to it is refused.",
+          _paired(_conflicting_terms), Impact.RISK, after="standby"),
     Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.", _paired(_common_names),
           Impact.RISK, after="standby"),
     Check("pair-proxies", _WARNING, "Applications that connect through the proxies cannot follow a switch.",

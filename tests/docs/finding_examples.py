@@ -19,7 +19,7 @@ from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.settings import read as read_settings
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.pair import Address, Pair
+from pgctl.model.values.pair import Address, Pair, Term
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
@@ -96,12 +96,12 @@ def proxies(**probe) -> Reading:
     return read(stored, own={name: {"proxy": {"leader": "db1", **probe}} for name in NAMES})
 
 
-def paired(*, silent_for=0.0, writes=True, streams=True, **record) -> Reading:
+def paired(*, silent_for=0.0, writes=True, streams=True, forced=False, **record) -> Reading:
     """The primary cluster of a pair, whose partner last answered that many seconds ago."""
     pair = Pair("id", "prod-dr", first=True)._replace(**record)
     own = Report("id", "prod", "db1", accepts_writes=writes, members=dict.fromkeys(NAMES, Address()))
     failure = "dr1: no answer within 2.0 s" if silent_for else ""
-    link = Link(own, Report("id", "prod-dr", "dr1", streams=streams), silent_for, failure)
+    link = Link(own, Report("id", "prod-dr", "dr1", Term(forced=forced), streams=streams), silent_for, failure)
     return read(cluster(settings=Settings(pair=pair)), own={"db1": {"pair": write_link(link)}})
 
 
@@ -216,6 +216,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "pair-waits": (paired(silent_for=40.0, writes=False),),
     "primary-cluster": (without_primary_cluster(40.0), without_primary_cluster(0.0)),
     "pair-link": (paired(silent_for=40.0),),
+    "pair-terms": (paired(forced=True),),
     "pair-names": (paired(members={"db2": Address()}),),
     "pair-proxies": (paired(leader="dr1", proxy=Proxy({"dr1": "198.51.100.1"})),),
     "remote-primary": (without_wal(),),

@@ -161,6 +161,13 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     return _result(context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
 
 
+def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
+    """Warns if this cluster would have to wait for its partner after an outage."""
+    pair = cluster.settings.pair
+    if pair is not None and readiness.restart_would_wait(pair, read_link(context, cluster, pair)):
+        context.warn(readiness.describe_waiting_restart(cluster.scope, pair))
+
+
 def _has_primary(cluster: Cluster) -> bool:
     return any(each.role in (Role.PRIMARY, Role.PROMOTED) and each.state != State.STOPPED for each in cluster.members)
 

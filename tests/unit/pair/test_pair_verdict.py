@@ -51,6 +51,7 @@ def test_a_healthy_pair_is_ready():
         (Link(OWN, PARTNER._replace(streams=False)), PAIR, ["standby-cluster"]),
         (Link(OWN._replace(lag=Lag(61.0, 1 << 30)), PARTNER), PAIR, ["standby-cluster"]),
         (LINK, PAIR._replace(members={"A": Address()}), ["pair-names"]),
+        (Link(OWN._replace(term=Term(3, forced=True)), PARTNER._replace(term=Term(3))), PAIR, ["pair-terms"]),
     ],
 )
 def test_findings(link, pair, expected):
@@ -69,6 +70,20 @@ def test_findings(link, pair, expected):
 )
 def test_what_keeps_a_pair_from_switching(link, obstacle):
     assert obstacle in readiness.switch_obstacle(PAIR, link)
+
+
+@pytest.mark.parametrize(
+    ("link", "record", "waits"),
+    [
+        (BROKEN, {"leader": "dr1"}, True),
+        (BROKEN, {}, False),
+        (BROKEN, {"leader": "dr1", "partner_lost": True}, False),
+        (Link(OWN, PARTNER._replace(reads_dcs=True)), {"leader": "dr1"}, False),
+        (Link(OWN, PARTNER._replace(reads_dcs=False)), {"leader": "dr1"}, True),
+    ],
+)
+def test_status_says_when_a_restart_would_wait(link, record, waits):
+    assert ("Restart" in dict(verdict.EXTENSION.lines(reading(link, PAIR._replace(**record))))) == waits
 
 
 def test_a_standby_cluster_without_a_partner_reports_that_it_receives_no_wal():

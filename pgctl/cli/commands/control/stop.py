@@ -6,7 +6,7 @@ of a pause decide which server may start as the primary.
 
 from collections.abc import Sequence
 
-from pgctl.cli import options
+from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
@@ -35,6 +35,8 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     context.require_dcs()
     found = context.read_cluster(cluster)
     _check(context, found)
+    if found.settings.pair is not None:
+        other_site.roles().warn_of_waiting_restart(context, found)
     if not force:
         forecast.confirm(context, found, f"Stop all servers of {found.scope}? Applications lose their connections.")
     context.if_interrupted = "`pgctl stop` stops the other servers too, and `pgctl start` starts all."

@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import choices, options, target
+from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.output.formats import CommandOutput, Table
@@ -36,6 +36,8 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     known = sorted({*reading.by_name, *(vote.name for vote in reading.votes)})
     if reading.cluster is not None and name not in known:
         raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known)}.")
+    if reading.cluster is not None and reading.cluster.settings.pair is not None:
+        other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
     if reading.cluster is not None and context.own_etcd and not reading.votes:
         reasons += ("the members of etcd could not be read, so its quorum is unknown",)
