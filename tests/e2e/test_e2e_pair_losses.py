@@ -55,14 +55,22 @@ def test_a_switch_names_its_hazards_and_losses_and_a_consumer_gets_no_gap(tmp_pa
 
 
 @pytest.mark.slow
+@pytest.mark.pg(">= 15")
 def test_a_promotion_without_a_pair_has_the_same_checks(tmp_path):
     with ExitStack() as stack:
         main = stack.enter_context(Cluster(str(tmp_path / "main"), nodes=1, head_start=True).running())
         following = {**STEADY, "standby_cluster": {"host": "127.0.0.1", "port": main.plan.node("pg1").port}}
         standby = Cluster(str(tmp_path / "dr"), nodes=1, settings=following, beside=main, head_start=True)
         stack.enter_context(standby.running())
+        main.query("pg1", "CREATE DATABASE old TEMPLATE template0 ENCODING utf8 LOCALE_PROVIDER icu ICU_LOCALE de")
+        main.query("pg1", "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'old'")
+
+        def objects(words):
+            standby.wait(words, lambda: words in standby.pgctl("promote-cluster", "--dry-run").stderr)
+
+        objects("for ICU de, and the remote primary has 1.0")
         need_library_of_primary(main, standby)
-        assert "dr1 lacks a library" in standby.pgctl("promote-cluster", "--dry-run").stderr
+        objects("dr1 lacks a library")
         succeeds(main, "demote-cluster", "--host", "127.0.0.1", "--port", str(standby.plan.node("dr1").port), "--yes")
         refused = standby.pgctl("promote-cluster", "--yes")
         assert refused.returncode == 1 and "dr1 lacks a library" in refused.stderr and "public.carts" in refused.stderr

@@ -141,7 +141,12 @@ def leading_elsewhere(view: ReadView) -> bool:
 
 
 def _servers_own(view: ReadView, slot: Slot) -> bool:
-    """A failover slot belongs to the server and the operator, unless it prevents a synchronized one."""
+    """A failover slot belongs to the server and the operator, unless it prevents a synchronized one.
+
+    In a standby cluster a lost one would only retain WAL. But PostgreSQL lets nobody drop one that it has synchronized.
+    """
+    if view.settings.standby_cluster is not None and slot.name in lost_slots.names(view):
+        return slot.synced
     return slot.failover and not logical_slots.in_the_way(view, slot)
 
 

@@ -183,6 +183,14 @@ def test_a_promoted_standby_cluster_creates_no_slot_that_a_consumer_may_have_use
     assert _created(_next(new_agent)) == created
 
 
+@pytest.mark.parametrize("synced", [False, True])
+def test_a_standby_cluster_drops_its_failover_slot_if_it_can(synced) -> None:
+    view = _of_feed("a", feed=0x5000000)
+    following = view.cluster._replace(settings=view.settings._replace(standby_cluster=StandbyCluster(host="other")))
+    demoted = _next(replace(view, cluster=following), replace(FEED, failover=True, synced=synced), phase=Phase.STANDBY)
+    assert changes.plan(demoted, leading=True).drop == (() if synced else ("feed",))
+
+
 def test_a_slot_is_created_if_it_is_new_or_was_dropped_on_the_primary() -> None:
     assert _created(_next(_of_feed("a"))) == ["feed"]
     for dropped in FEED, replace(FEED, wal_status="lost", restart_lsn=None):
