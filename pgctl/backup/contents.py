@@ -36,7 +36,7 @@ _CAUSES = (
     (r"with (301|400) \(", "the server refuses the request", "Check --endpoint, and --region or --account."),
     ("No space left|quota exceeded|with 507", "the repository or this host's disk is full", "Free disk space."),
     ("is not valid for option 'repo1-s3-bucket'", "this pgBackRest takes no bucket with a dot in its name",
-     "Install pgBackRest 2.58 or later, as from apt.postgresql.org, or use another bucket."),
+     "Install pgBackRest 2.58 or later, as from postgresql.org, or use another bucket."),
     (r"find hostname '([\d.]+|[0-9a-f]*:[0-9a-f:]*)'", "the server's address was not found in its certificate",
      "pgBackRest reads addresses in certificates from version 2.53 on. Install that, or name the server by its host name."),
     ("find hostname", "the server's certificate is for another name", "Use that name in --endpoint."),

@@ -31,6 +31,7 @@ SETTING = "backup_repository"
 SETTINGS = {Ordinal.FIRST: SETTING, Ordinal.SECOND: "backup_second_repository"}
 RETENTIONS = {Ordinal.FIRST: "backup_retention", Ordinal.SECOND: "backup_second_retention"}
 CLONE_METHOD = "from_backup"
+_OLDEST_PGBACKREST = "2.45"
 SUFFIX = "pgbackrest"
 OWN_FILE = "repository.json"
 ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'
@@ -94,9 +95,10 @@ class Repository(NamedTuple):
     def require_program(self, installed: str, major: int = 0) -> None:
         """Raises ServerError unless this version of pgBackRest can use the repository, for that version of PostgreSQL."""
         needs = [*kinds.requirements(self.options), (backups.pgbackrest_needed(installed, major), f"PostgreSQL {major}")]
+        needs.append((_OLDEST_PGBACKREST, "all that pgctl asks of it"))
         for version, feature in needs:
             if version and backups.is_older(installed, version):
-                hint = f"Install pgBackRest {version} or later, as from apt.postgresql.org."
+                hint = f"Install pgBackRest {version} or later, as from postgresql.org."
                 raise ServerError(f"pgBackRest {installed} does not know {feature}", hint=hint)
 
     def scrubbed(self, text: str) -> str:

@@ -11,9 +11,13 @@ from pgctl.config import privileges
 from pgctl.primitives.errors import ConfigError
 
 
-def versioned_directories() -> dict[str, int]:
-    """The directories where distributions install each major version of PostgreSQL, newest first."""
-    found = [*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")]
+def versioned_directories(usr: Path = Path("/usr")) -> dict[str, int]:
+    """The directories where distributions install each major version of PostgreSQL's server, newest first.
+
+    The package of the clients alone makes such a directory too.
+    """
+    places = ("lib/postgresql/*", "pgsql-*", "lib/postgresql[0-9]*")  # of Debian, of Red Hat, and of SUSE
+    found = [server.parent for place in places for server in usr.glob(f"{place}/bin/postgres")]
     versions = {str(path): int(number.group()) for path in found if (number := re.search(r"\d+", path.parent.name))}
     return dict(sorted(versions.items(), key=lambda each: each[1], reverse=True))
 

@@ -15,16 +15,20 @@ from pgctl.config.layout import Layout
 from pgctl.config.sections import Configuration
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied
-from pgctl.model import join_tokens
+from pgctl.model import join_tokens, memory_limits
 from pgctl.model.join_tokens import JoinToken
 from pgctl.model.values import json_values
+from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_seconds
 from pgctl.setup import ca, configuration, host
+from pgctl.setup.facts import Needs
 from pgctl.setup.steps import File
 
+NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
+"""With these words a member that knows no dry run refuses one, and leaves the token unused."""
 _STORE_WITHIN = Seconds(5.0)
 _CLOCKS_APART = 300.0
 """The largest clock difference, in seconds. With more, certificates and tokens would expire at the wrong time."""
@@ -55,6 +59,30 @@ class Answer(NamedTuple):
     configuration: str
 
 
+def needs_in(text: str, layout: Layout) -> Needs:
+    """Returns what a host with this configuration needs, as far as the file shows it."""
+    server = configuration.section(text, "postgresql")
+    return Needs(
+        data_dir=str(server.get("data_dir") or ""),
+        port=configuration.port_of(server),
+        bin_dir=str(server.get("bin_dir") or ""),
+        etcd=configuration.has_own_etcd(text, layout),
+    )
+
+
+def read_needs(text: str) -> Needs | None:
+    """Reads a member's answer to a dry run; None if the text is not one."""
+    body = json_values.fields(json_values.load(text))
+    try:
+        proxy = proxy_setting.read(body["proxy"]) if body["proxy"] else None
+    except (KeyError, ValueError):
+        return None
+    members = tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(body.get("etcd_members")))
+    return json_values.record(
+        Needs, body, parameters=json_values.fields(body.get("parameters")), proxy=proxy, etcd_members=members
+    )
+
+
 def read_request(body: Mapping[str, object]) -> Request:
     """Reads a host's request. Raises RequestRefused if its name or address is invalid."""
     texts = {name: json_values.text(body.get(name)) or "" for name in ("secret", "name", "address", "certificate")}
@@ -66,7 +94,7 @@ def read_request(body: Mapping[str, object]) -> Request:
             other_cluster = json_values.flag(body.get("other_cluster"))
             return Request(**texts, time=time, witness=witness, also=also, other_cluster=other_cluster)
         raise RequestRefused(why)
-    raise RequestRefused("address should be one of the host's own, such as 192.0.2.2")
+    raise RequestRefused(NO_ADDRESS)
 
 
 def read_answer(text: str) -> Answer | None:
@@ -86,18 +114,7 @@ class Admission:
     def admit(self, body: Mapping[str, object], own: Configuration) -> Answer:
         """`own` is the configuration of this member. Raises RequestRefused; StoreUnreachable and OutcomeUnknown too."""
         request, layout = read_request(body), layout_of(own)
-        key = host.text_of(layout.ca_key) if own.rest.certfile and own.rest.cafile else None
-        if key is None:
-            raise RequestRefused(
-                f"{own.agent.name} lets no host join",
-                detail="it has no CA; only a cluster that `pgctl setup` made has one",
-            )
-        text = host.text_of(own.source) or ""
-        if request.witness and not configuration.has_own_etcd(text, layout):
-            raise RequestRefused(
-                "this cluster has no use for a witness",
-                detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
-            )
+        key, text = _read_own_files(own, witness=request.witness)
         self._use_token(request)
         if not request.other_cluster:
             self._name_in_own_file(own.source, request.address, layout)
@@ -115,6 +132,41 @@ class Admission:
         if request.witness:
             key, text = "", configuration.witness_file(text, request.name)
         return Answer(certificate, ca_certificate, key, text)
+
+    def tell_needs(
+        self, body: Mapping[str, object], own: Configuration, read_etcd: Callable[[], Sequence[EtcdStatus]]
+    ) -> dict[str, object]:
+        """Says what a host needs to join, so that it can check itself first. The token must be valid, and is not used up.
+
+        Raises as `admit` does.
+        """
+        _, text = _read_own_files(own, witness=json_values.flag(body.get("witness")))
+        secret, mark = (ca.digest(json_values.text(body.get(name)) or "") for name in ("secret", "certificate"))
+        tokens, _ = self._store.read_tokens(budget=_STORE_WITHIN)
+        if why := join_tokens.refusal(
+            next((each for each in tokens if each.secret == secret), None), mark, self._clock.wall()
+        ):
+            raise RequestRefused(why)
+        cluster = self._store.read(budget=_STORE_WITHIN, journal=False)
+        needs = needs_in(text, layout_of(own))
+        proxy = cluster.settings.proxy
+        parameters = {
+            **json_values.fields(cluster.settings.postgresql.get("parameters")),
+            **json_values.fields(configuration.section(text, "postgresql").get("parameters")),
+        }
+        # Other parameters may hold secrets.
+        checked = {"log_directory", *(each.name for each in memory_limits.too_large(parameters, memory=1))}
+        return {
+            "data_dir": needs.data_dir,
+            "port": needs.port,
+            "bin_dir": needs.bin_dir,
+            "major": json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip()),
+            "parameters": {name: value for name, value in parameters.items() if name in checked},
+            "identifier": cluster.known_identifier,
+            "etcd": needs.etcd,
+            "etcd_members": [{"name": each.name, "version": each.version} for each in (read_etcd() if needs.etcd else ())],
+            "proxy": {"virtual_address": proxy.virtual_address, "pooler": proxy.pooler} if proxy and proxy.hosts else None,
+        }
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
@@ -148,6 +200,24 @@ class Admission:
         if path == layout.configuration:
             with suppress(PgctlError):
                 change_file(layout, lambda text: configuration.with_store_host(text, address, layout))
+
+
+def _read_own_files(own: Configuration, *, witness: bool) -> tuple[str, str]:
+    """Returns the CA's key and this member's configuration. Raises RequestRefused if no such host can join."""
+    layout = layout_of(own)
+    key = host.text_of(layout.ca_key) if own.rest.certfile and own.rest.cafile else None
+    if key is None:
+        raise RequestRefused(
+            f"{own.agent.name} lets no host join",
+            detail="it has no CA; only a cluster that `pgctl setup` made has one",
+        )
+    text = host.text_of(own.source) or ""
+    if witness and not configuration.has_own_etcd(text, layout):
+        raise RequestRefused(
+            "this cluster has no use for a witness",
+            detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
+        )
+    return key, text
 
 
 def change_file(layout: Layout, change: Callable[[str], str]) -> None:

@@ -38,6 +38,8 @@ class Member(NamedTuple):
     parameters: tuple[tuple[str, str], ...] = ()
     """Server parameters in addition to those of every new cluster."""
     synchronous: bool = True
+    config_dir: str = ""
+    """Where an adopted server has its configuration, if not in the data directory."""
 
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
@@ -47,6 +49,7 @@ def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) 
     hba = "".join(f"        - {inline(line)}\n" for line in member.pg_hba)
     tls = f"sslcert: {layout.certificate}, sslkey: {layout.key}"
     parameters = "".join(f"        {inline(name)}: {inline(value)}\n" for name, value in member.parameters)
+    config_dir = f"  config_dir: {inline(member.config_dir)}\n" if member.config_dir else ""
     return f"""\
 # One host of the cluster {member.scope}. The others have the same file, but for `name` and the two `connect_address`.
 # After a change: pgctl reload. All keys there are: pgctl-agent --generate-sample-config
@@ -72,7 +75,7 @@ postgresql:
   connect_address: {_address(member.address, member.port)}
   data_dir: {inline(member.data_dir)}
   bin_dir: {inline(member.bin_dir)}
-  authentication:  # the certificate tells other servers that this host is a member
+{config_dir}  authentication:  # the certificate tells other servers that this host is a member
     superuser: {{username: {member.superuser}, password: {inline(new_password())}, {tls}}}
     replication: {{username: replicator, password: {inline(new_password())}, {tls}}}
 
@@ -197,6 +200,12 @@ def for_host(text: str, name: str, address: str) -> str:
             )
         text = yaml_edit.put(text, (part, "connect_address"), addresses.join(address, place[1]))
     return text
+
+
+def port_of(server: Section) -> int:
+    """The port in a section `postgresql`."""
+    place = addresses.split(str(server.get("connect_address")), 5432)
+    return place[1] if place else 5432
 
 
 def with_store_host(text: str, address: str, layout: Layout) -> str:

@@ -3,8 +3,12 @@
 import socket
 import ssl
 import sys
+import tempfile
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, closing, suppress
+from typing import TypeVar
 
+from pgctl.config.layout import Layout
 from pgctl.model import addresses
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import (
@@ -20,9 +24,12 @@ from pgctl.primitives.errors import (
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
 from pgctl.rest import certificates, schema
-from pgctl.setup import admission, ca
+from pgctl.setup import admission, ca, host
 from pgctl.setup.admission import Answer, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
+from pgctl.setup.facts import Needs
+
+T = TypeVar("T")
 
 _CONNECT_WITHIN = 5.0
 _ANSWER_WITHIN = Seconds(40.0)
@@ -106,11 +113,35 @@ def _presented_chain(name: str, port: int) -> list[str]:
 
 def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
     """Sends the request with its token, and returns the member's answer. Raises PgctlError with a hint."""
+    return _post(member, request._asdict(), cacert, clock, admission.read_answer)
+
+
+def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs | None:
+    """Asks what this host needs to join, and changes nothing on either host. Raises PgctlError with a hint.
+
+    Returns None if the member's release cannot say that.
+    """
+    fingerprint, secret = token
+    anchor = find_ca(member, fingerprint)
+    # An interrupted run may have used the token for this request.
+    body = {"dry_run": True, "secret": secret, "witness": witness, "certificate": host.text_of(layout.request) or ""}
+    with explained("cannot write a temporary file"), tempfile.NamedTemporaryFile("w", encoding="ascii") as cacert:
+        cacert.write(anchor)
+        cacert.flush()
+        try:
+            return _post(member, body, cacert.name, clock, admission.read_needs)
+        except RequestRefused as error:
+            if admission.NO_ADDRESS not in error.message:
+                raise
+    return None
+
+
+def _post(member: str, body: Mapping[str, object], cacert: str, clock: Clock, read: Callable[[str], T | None]) -> T:
     name, port = place_of(member)
     url = f"https://{addresses.join(name, port)}{schema.JOIN}"
     try:
         with closing(Http(Tls(cacert=cacert, check_host=False), clock=clock)) as http:
-            reply = http.request("POST", url, body=json_body(request._asdict()), timeout=_ANSWER_WITHIN)
+            reply = http.request("POST", url, body=json_body(body), timeout=_ANSWER_WITHIN)
     except NotSent as error:
         if any(words in error.detail for words in _CLOCK):
             raise PeerError(
@@ -123,7 +154,7 @@ def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
     except NoReply as error:
         raise OutcomeUnknown(error.message, detail=error.detail, hint="Run the same command again.") from error
     text = reply.body.decode(errors="replace")
-    answer = admission.read_answer(text) if reply.status == 200 else None
+    answer = read(text) if reply.status == 200 else None
     if answer is not None:
         return answer
     message, hint = split_hint(text)

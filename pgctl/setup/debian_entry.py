@@ -16,7 +16,8 @@ from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives.errors import ServerError
-from pgctl.setup.facts import DEBIAN, ENTRY_FILES, RETIRED
+from pgctl.setup.facts import DEBIAN, ENTRY_FILES
+from pgctl.setup.steps import RETIRED
 
 log = logging.getLogger(__name__)
 

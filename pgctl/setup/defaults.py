@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from pathlib import PurePosixPath
 
 from pgctl.model.values import managed_parameters
 from pgctl.primitives.units import parse_bool
@@ -24,17 +25,22 @@ _ADMIT_HOSTS_NETWORKS = (_OWN_DATABASE.format("samenet"), "host all all samenet 
 
 def parameters(host: Host, scope: str) -> dict[str, str]:
     """For a new server that has this host to itself."""
-    return _sizes(host.memory, host.data_space) | _log(host, scope) | _ARCHIVE
+    return _sizes(host.memory, host.data_space) | _log(scope) | _ARCHIVE
 
 
-def adopted_parameters(own: Mapping[str, str], host: Host, scope: str) -> dict[str, str]:
-    """For the cluster of a server whose files set `own`. What it archives and logs by itself stays as it is."""
+def adopted_parameters(own: Mapping[str, str], data_dir: str, scope: str) -> dict[str, str]:
+    """For the cluster of a server whose files set `own`. What it archives and logs by itself stays as it is.
+
+    Only a log in the data directory moves, because a rewind or a clone would replace it with that of another server.
+    """
     kept = {name: value for name, value in own.items() if not re.fullmatch(f"{_OF_ONE_HOST}|{_SECRET}", name)}
     for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
         if each.name in kept and each.accept(kept[each.name]) in (None, "off"):
             del kept[each.name]  # too low for a cluster
+    if PurePosixPath(data_dir, own.get("log_directory", "log")).is_relative_to(data_dir):
+        kept["log_directory"] = LOGS
     archives = own.get("archive_mode") == "always" or parse_bool(own.get("archive_mode"))
-    return ({} if parse_bool(own.get("logging_collector")) else _log(host, scope)) | kept | ({} if archives else _ARCHIVE)
+    return ({} if parse_bool(own.get("logging_collector")) else _log(scope)) | kept | ({} if archives else _ARCHIVE)
 
 
 def crash_recovery(host: Host, major: int) -> dict[str, str]:
@@ -60,11 +66,11 @@ def _sizes(memory: int, space: int) -> dict[str, str]:
     return {"max_connections": str(connections)} | {name: f"{size // _MB}MB" for name, size in sizes.items()}
 
 
-def _log(host: Host, scope: str) -> dict[str, str]:
+def _log(scope: str) -> dict[str, str]:
     """A file for each day of the week, so that the log cannot grow without end."""
     return {
         "logging_collector": "on",
-        "log_directory": LOGS if host.has_log_directory else "log",
+        "log_directory": LOGS,
         "log_filename": f"postgresql-{scope}-%a.log",
         "log_rotation_age": "1d",
         "log_rotation_size": "0",

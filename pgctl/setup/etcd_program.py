@@ -5,17 +5,17 @@ An agent may not control systemd. But etcd runs as the same user, so the agent s
 
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config.sections import Configuration
 from pgctl.model.values import etcd_status
-from pgctl.model.values.etcd_status import EtcdHost, EtcdStatus
+from pgctl.model.values.etcd_status import EtcdHost
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, etcd_members, host
+from pgctl.setup import admission, etcd_members, host, obstacles
 
 _ANSWER_WITHIN = Seconds(3.0)
 _UP_WITHIN = 60.0
@@ -35,25 +35,15 @@ def _installed() -> str:
     return host.run(("etcd", "--version"), timeout=10.0).partition("\n")[0].rpartition(" ")[2]
 
 
-def check(name: str, options: Mapping[str, object], clock: Clock) -> None:
+def check(name: str, installed: str, options: Mapping[str, object], clock: Clock) -> None:
     """Raises ConfigError if the installed version cannot run with those of the other hosts that answer."""
     with suppress(StoreUnreachable, OutcomeUnknown):
-        problem = version_conflict(name, _installed(), etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
+        problem = obstacles.etcd_conflict(name, installed, etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
         if problem is not None:
             raise ConfigError(
                 problem,
                 hint="Install the version of the other hosts here, or name it with --etcd, and run the same command again.",
             )
-
-
-def version_conflict(name: str, installed: str, found: Sequence[EtcdStatus]) -> str | None:
-    """Why the version installed on `name` is compatible with none of these members; else None."""
-    known = [vote for vote in found if vote.version and vote.name != name]
-    conflicts = [
-        etcd_status.host_report((vote, EtcdStatus(name, "", version=vote.version)), name, installed).problem
-        for vote in known
-    ]
-    return conflicts[0] if conflicts and all(conflicts) else None
 
 
 def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:

@@ -1,60 +1,50 @@
-"""Inspects this host, and carries out the steps. The rest of the package is pure, or talks to other hosts."""
+"""Reads the files of this host, runs its programs, and carries out the steps."""
 
 import fcntl
 import os
 import pwd
 import re
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from pgctl.config import distribution, machine, privileges
+from pgctl.config import privileges
 from pgctl.config.layout import Layout
-from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
-from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
-from pgctl.setup.steps import Call, File, Generate, Keep, Step, psql
+from pgctl.setup.steps import Call, File, Generate, Keep, Step
 
-_UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
-_FIRST_OF_USERS = 16384
-"""The first OID that PostgreSQL gives to users' objects (FirstNormalObjectId)."""
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where systemd looks for programs. Red Hat's sudo leaves /usr/local out."""
 _LONGEST = 120.0
 """Seconds that a command may take: systemd waits 90 for a unit."""
 
 
-def read(layout: Layout) -> Host:
-    """Inspects this host, and changes nothing."""
-    programs = [name for name in ("systemctl", "etcd") if shutil.which(name) is None]
-    units = [unit for unit in ("pgctl-agent", "pgctl-etcd") if not has_unit(unit)]
-    try:
-        pwd.getpwnam(layout.owner)
-    except KeyError:
-        programs.append(layout.owner)
-    return Host(
-        socket.gethostname().partition(".")[0],
-        own_addresses(),
-        tuple(machine.versioned_directories()) or tuple(filter(None, (os.path.dirname(shutil.which("postgres") or ""),))),
-        tuple(map(_debian_server, sorted(Path(DEBIAN).glob("*/*/postgresql.conf")))),
-        (*programs, *units),
-        privileges.invoker() == 0,
-        etcd_space=free_space(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
-        memory=machine.memory(),
-        has_log_directory=os.access(LOGS, os.W_OK),
-        has_watchdog=os.path.exists("/dev/watchdog") and has_unit("pgctl-watchdog"),
-        red_hat=distribution.is_red_hat(),
-        kernel=tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])),
-    )
+def has_systemd() -> bool:
+    return os.path.isdir("/run/systemd/system")
 
 
-def has_unit(name: str) -> bool:
-    """Whether systemd has the file of this service."""
-    return any(os.path.exists(f"{directory}/{name}.service") for directory in _UNITS)
+def version_of(program: str, option: str) -> str | None:
+    """Returns the version that a program prints for this option: None if it is not installed, and empty if it fails."""
+    path = shutil.which(program, path=SYSTEM_PATH)
+    if path is None:
+        return "" if os.path.isabs(program) else None
+    with suppress(PgctlError):
+        if version := re.search(r"\d+(\.\d+)*", run((path, option))):
+            return version[0]
+    return ""
+
+
+def succeeds(words: Sequence[str]) -> bool:
+    """Runs a command of the system as root, if that is possible, and returns whether it has succeeded."""
+    with suppress(PgctlError), privileges.as_root():
+        run(words)
+        return True
+    return False
 
 
 def free_space(directory: str) -> int:
@@ -68,39 +58,6 @@ def own_addresses() -> tuple[str, ...]:
     with suppress(PgctlError):
         return tuple(run(("hostname", "--all-ip-addresses"), timeout=10).split())
     return ()
-
-
-def _debian_server(path: Path) -> DebianServer:
-    with explained(f"cannot read {path}"):
-        text = path.read_text(encoding="utf-8", errors="replace")
-
-    def setting(name: str) -> str:
-        found = re.findall(rf"(?m)^\s*{name}\s*=?\s*(?:'((?:[^'\n]|'')*)'|([^'#\s]+))", text)
-        return "".join(found[-1]).replace("''", "'") if found else ""
-
-    name = "/".join(path.parts[-3:-1])
-    port = setting("port")
-    data = Path(setting("data_directory") or f"/var/lib/postgresql/{name}")
-    words = [line.split("#")[0].strip() for line in (text_of(str(path.with_name("start.conf"))) or "").splitlines()]
-    starts = next(filter(None, words), "auto") == "auto"
-    with privileges.as_root():  # only lists names; a server of another user must not look empty
-        used = _used(data)
-    return DebianServer(name, int(port) if port.isdigit() else 5432, used, starts, str(data))
-
-
-def _used(data: Path) -> bool:
-    """Whether there is more in a data directory than initdb made: a database, a table, or a tablespace."""
-    names = [entry.name for place in ("base", "base/*") for entry in data.glob(f"{place}/*")]
-    numbers = [int(found.group()) for name in names if (found := re.match(r"\d+", name))]
-    return any(number >= _FIRST_OF_USERS for number in numbers) or any(data.glob("pg_tblspc/*"))
-
-
-def parameters_of(server: DebianServer, owner: str) -> dict[str, str]:
-    """The parameters that the files of a running server set, as they are written there. Raises PgctlError."""
-    sql = "select json_object_agg(lower(name), setting order by seqno) from pg_file_settings where name is not null"
-    with privileges.as_root():  # for runuser
-        found = json_values.fields(json_values.load(run(psql(server, owner, "-Atc", sql))))
-    return {name: str(value) for name, value in found.items()}
 
 
 def text_of(path: str) -> str | None:

@@ -3,14 +3,39 @@
 The agent's configuration goes last, so that an interrupted run is continued.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from pgctl.config.layout import Layout
-from pgctl.setup.facts import ENTRY_FILES, RETIRED, DebianServer
-from pgctl.setup.steps import Command, File, Step, systemctl
+from pgctl.setup.facts import ENTRY_FILES, UNITS, Server
+from pgctl.setup.steps import Command, File, Keep, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
-_OF_THE_CLUSTER = ("synchronous_standby_names", "synchronized_standby_slots", "hba_file", "ident_file", "cluster_name")
+STANDALONE_UNIT = "postgresql-standalone.service"
+_STANDALONE = """\
+# Written by `pgctl leave`. It needs nothing of pgctl, and is yours to change.
+[Unit]
+Description=PostgreSQL
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=forking
+User={owner}
+Environment={data}
+Environment=PGCTLTIMEOUT=86400 PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj PG_OOM_ADJUST_VALUE=0
+ExecStart={pg_ctl} start --silent
+ExecReload={pg_ctl} reload --silent
+KillMode=mixed
+KillSignal=SIGINT
+TimeoutSec=infinity
+OOMScoreAdjust=-900
+OOMPolicy=continue
+
+[Install]
+WantedBy=multi-user.target
+"""
+BASE = "postgresql.base.conf"
+_OF_THE_CLUSTER = ("synchronous_standby_names", "synchronized_standby_slots", "cluster_name")
 _OF_THE_AGENT = (
     "patroni.dynamic.json",
     "patroni.dynamic.since",
@@ -34,49 +59,93 @@ def remove_files(layout: Layout, pgpass: str, *, watchdog: bool) -> tuple[Step, 
     )
 
 
-def to_debian(server: DebianServer, settings: str, layout: Layout, *, replaces: bool) -> tuple[Step, ...]:
+def release_units(hold_files: Sequence[str]) -> tuple[Step, ...]:
+    """Lets the units that were held back be started again. They stay disabled."""
+    return (Command(("rm", "-f", *hold_files), root=True), systemctl("daemon-reload")) if hold_files else ()
+
+
+def is_agents(settings: str) -> bool:
+    """Returns whether the agent has written this postgresql.conf."""
+    return "written by pgctl-agent" in settings.partition("\n")[0]
+
+
+def to_debian(server: Server, settings: str, layout: Layout) -> tuple[Step, ...]:
     """Makes the stopped server one of Debian's, with the `settings` that the agent wrote last. It does not start it.
 
-    With `replaces`, the entry of Debian's empty server has that name, and its files are saved. pg_createcluster is not used:
-    if it fails, it drops the data.
+    The entry may be that of Debian's empty server. pg_createcluster is not used: if it fails, it drops the data.
     """
-    entry, data = server.directory, server.data_dir
-    tls = {
-        layout.certificate: f"{data}/server.crt",
-        layout.key: f"{data}/server.key",
-        layout.ca_certificate: f"{data}/root.crt",
-    }
-    lines = [line for line in settings.splitlines() if " = " in line and line.partition(" = ")[0] not in _OF_THE_CLUSTER]
-    own = "".join(f"{line}\n" for line in lines)
-    for old, new in tls.items():
-        own = own.replace(_quoted(old), _quoted(new))
+    entry = server.entry_dir
+    data = server.data_dir
     places = {
         "data_directory": data,
-        "hba_file": server.hba_file,
+        "hba_file": f"{entry}/pg_hba.conf",
         "ident_file": f"{entry}/pg_ident.conf",
-        "external_pid_file": f"/var/run/postgresql/{server.name.replace('/', '-')}.pid",
-        "cluster_name": server.name,
+        "external_pid_file": f"/var/run/postgresql/{server.entry.replace('/', '-')}.pid",
+        "cluster_name": server.entry,
     }
+    own = _own_settings(settings, data, layout, but=tuple(places))
     return (
         Command(("mkdir", "-p", entry)),
-        *(Command(("cp", f"{entry}/{name}", f"{entry}/{name}{RETIRED}")) for name in ENTRY_FILES if replaces),
-        *(Command(("cp", "-p", old, new)) for old, new in tls.items()),
+        *(Keep(f"{entry}/{name}") for name in (*ENTRY_FILES, BASE)),
+        *_detach(data, layout),
         Command(
-            (
-                "cp",
-                "--remove-destination",
-                *(f"{data}/{name}" for name in ("postgresql.base.conf", "pg_hba.conf", "pg_ident.conf")),
-                entry,
-            )
+            ("cp", "--remove-destination", *(f"{data}/{name}" for name in (BASE, "pg_hba.conf", "pg_ident.conf")), entry)
         ),
         File(server.start_file, "auto\n", 0o644),
-        File(f"{entry}/postgresql.conf", f"include 'postgresql.base.conf'\n\n{own}\n{_assignments(places)}", 0o640),
-        Command(("rm", "-f", *(f"{data}/{name}" for name in _OF_THE_AGENT))),
+        File(f"{entry}/postgresql.conf", f"include '{BASE}'\n\n{own}\n{_assignments(places)}", 0o640),
     )
 
 
-def start(server: DebianServer) -> tuple[Step, ...]:
-    return systemctl("daemon-reload"), systemctl("enable", "postgresql"), systemctl("start", server.unit)
+def to_unit(server: Server, config_dir: str, settings: str, base: str, layout: Layout) -> tuple[Step, ...]:
+    """Hands the stopped server to its unit, with one postgresql.conf of `base` and the agent's `settings`."""
+    steps: list[Step] = []
+    if is_agents(settings):
+        place = {} if config_dir == server.data_dir else {"data_directory": server.data_dir}
+        own = _own_settings(settings, server.data_dir, layout) + _assignments(place)
+        steps += _detach(server.data_dir, layout)
+        steps.append(File(f"{config_dir}/postgresql.conf", f"{base}\n# The settings of the former cluster:\n{own}"))
+        steps.append(Command(("rm", "-f", f"{config_dir}/{BASE}")))
+    if server.unit == STANDALONE_UNIT:
+        pg_ctl = _for_systemd(f"{server.bin_dir}/pg_ctl")
+        text = _STANDALONE.format(owner=layout.owner, data=_for_systemd(f"PGDATA={config_dir}"), pg_ctl=pg_ctl)
+        steps += [Keep(f"{UNITS}/{server.unit}", root=True), File(f"{UNITS}/{server.unit}", text, 0o644, root=True)]
+    # A unit that has started its server by pg_ctl may still count as active.
+    return (*steps, systemctl("daemon-reload"), systemctl("stop", server.unit))
+
+
+def start(server: Server) -> tuple[Step, ...]:
+    at_boot = "postgresql" if server.entry else server.unit
+    return systemctl("daemon-reload"), systemctl("enable", at_boot), systemctl("start", server.unit)
+
+
+def _tls_files(data_dir: str, layout: Layout) -> dict[str, str]:
+    names = {layout.certificate: "server.crt", layout.key: "server.key", layout.ca_certificate: "root.crt"}
+    return {path: f"{data_dir}/{name}" for path, name in names.items()}
+
+
+def _detach(data_dir: str, layout: Layout) -> tuple[Step, ...]:
+    """Gives the server its own copies of the certificates, and removes the agent's files."""
+    copies = _tls_files(data_dir, layout)
+    return (
+        *map(Keep, copies.values()),
+        *(Command(("cp", "-p", "--remove-destination", old, new)) for old, new in copies.items()),
+        Command(("rm", "-f", *(f"{data_dir}/{name}" for name in _OF_THE_AGENT))),
+    )
+
+
+def _own_settings(settings: str, data_dir: str, layout: Layout, but: Sequence[str] = ()) -> str:
+    """Returns the assignments of the agent's postgresql.conf that a server on its own keeps."""
+    dropped = (*_OF_THE_CLUSTER, *but)
+    own = "".join(f"{line}\n" for line in settings.split("\n") if " = " in line and line.partition(" = ")[0] not in dropped)
+    for old, new in _tls_files(data_dir, layout).items():
+        own = own.replace(_quoted(old), _quoted(new))
+    return own
+
+
+def _for_systemd(word: str) -> str:
+    """Quotes a word of a unit file, so that no path can add a line to it. Source: systemd.syntax(7)."""
+    escaped = "".join(f"\\x{ord(each):02x}" if each < " " or each in '\\"' else each for each in word)
+    return '"' + escaped.replace("%", "%%") + '"'
 
 
 def _assignments(values: Mapping[str, str]) -> str:

@@ -1,15 +1,16 @@
 """The steps of `pgctl join`. Each continues from what an interrupted run has left."""
 
+import os
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model import addresses, join_tokens
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import ca, configuration, contact, etcd_members, host, plan
+from pgctl.setup import ca, configuration, contact, etcd_members, host, plan, yaml_edit
 from pgctl.setup.admission import Request, write_etcd_hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 from pgctl.setup.facts import Host
@@ -30,36 +31,24 @@ class Newcomer(NamedTuple):
     witness: bool = False
 
 
-def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> None:
-    """Presents the token to a member, and writes the certificates and configuration that it returns. Raises PgctlError."""
+def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> str:
+    """Presents the token to a member, writes the certificates, and returns this host's configuration. Raises PgctlError."""
     worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
-    worker.run([ca.request_certificate(layout, name)])
+    worker.run([*plan.keep_foreign_files(here), ca.request_certificate(layout, name)])
     known = contact.find_ca(member, fingerprint)
     worker.run([File(layout.ca_certificate, known, 0o644)])
     request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness, here.addresses)
     answer = contact.ask(member, request, layout.ca_certificate, clock)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:
-        text = configuration.with_store_host(answer.configuration, address, layout)
-        worker.run([File(layout.configuration, text)])
-        return
+        return configuration.with_store_host(answer.configuration, address, layout)
     # While the CA is being changed, the member trusts the previous one too.
     worker.run([File(layout.ca_certificate, answer.authority, 0o644), File(layout.ca_key, answer.authority_key)])
     text = configuration.with_store_host(configuration.for_host(answer.configuration, name, address), address, layout)
-    server = configuration.section(text, "postgresql")
-    if server.get("bin_dir") and server["bin_dir"] not in here.bin_dirs:
-        raise ConfigError(
-            f"the cluster runs PostgreSQL from {server['bin_dir']}, which is not on this host",
-            hint="Install the same major version, and run the same command again.",
-        )
-    contact.check_server(member, port_of(server))
-    worker.run([*plan.hold_back(here, port_of(server), str(server.get("data_dir"))), File(layout.configuration, text)])
-
-
-def port_of(server: Mapping[str, Any]) -> int:
-    """The port in a section `postgresql`."""
-    place = addresses.split(str(server.get("connect_address")), 5432)
-    return place[1] if place else 5432
+    config_dir = configuration.section(text, "postgresql").get("config_dir")
+    if config_dir and not os.path.isdir(config_dir):  # it is that of an adopted server
+        return yaml_edit.put(text, ("postgresql", "config_dir"), None)
+    return text
 
 
 def join_etcd(

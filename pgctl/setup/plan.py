@@ -1,91 +1,105 @@
-"""The requirements for a host, and the steps that make it a member. Pure."""
+"""The steps that make a host a member, once `obstacles` has found none. Pure."""
 
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator
 
-from pgctl.config import distribution
 from pgctl.config.layout import Layout
 from pgctl.model.values import hba_lines
-from pgctl.primitives.errors import ConfigError
-from pgctl.primitives.units import show_bytes
-from pgctl.setup import ca, configuration, defaults
+from pgctl.setup import ca, configuration, defaults, obstacles
 from pgctl.setup.configuration import Member
-from pgctl.setup.facts import DebianServer, Host
-from pgctl.setup.steps import Command, File, Step, psql, systemctl
+from pgctl.setup.facts import LOGS, Adoptee, Host, Needs, Server
+from pgctl.setup.steps import Command, File, Keep, Step, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")
 START_AGENT = systemctl("enable", "--now", "pgctl-agent")
 RELOAD_AGENT = systemctl("try-reload-or-restart", "pgctl-agent")
-_ETCD = "/usr/local/bin/etcd"
-"""This path comes before Debian's etcd in the search path."""
-_SPACE_FOR_ETCD = 200 * 1024**2
-"""Bytes. etcd allocates 128 MB for its log at once."""
-_SUPERUSER_OF_ADOPTED = "pgctl"
-_ONCE = "force-new-cluster: true\n"
 READ_UNITS = systemctl("daemon-reload")
+SUPERUSER_OF_ADOPTED = "pgctl"
+_ETCD = "/usr/local/bin/etcd"
+"""This path comes before the distribution's etcd in the search path."""
+_ONCE = "force-new-cluster: true\n"
+_NOT_BY_DEBIAN = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
+_NOT_BY_UNIT = """\
+# pgctl-agent runs the server in this unit's data directory. `pgctl leave` removes this file.
+[Unit]
+ConditionPathExists=!{configuration}
+Before=pgctl-agent.service
+
+# An adopted server stays in this unit until its next restart. Its end must not touch the server that follows it.
+[Service]
+Restart=no
+ExecStop=
+ExecStopPost=
+PIDFile=
+RuntimeDirectoryPreserve=yes
+KillMode=mixed
+KillSignal=SIGINT
+"""
 
 
-def check(host: Host, *, etcd: bool = True) -> None:
-    """Raises ConfigError if the host cannot be a member yet. `etcd` says whether it must run etcd too."""
-    if not host.is_root:
-        raise ConfigError("only root can set a host up", hint="Run it by sudo.")
-    missing = [name for name in host.missing if etcd or not name.endswith("etcd")]
-    missing += [] if host.bin_dirs else ["postgres"]
-    if missing:
-        hints = dict.fromkeys(_advise(name, host) for name in missing)
-        raise ConfigError(f"this host lacks {', '.join(dict.fromkeys(missing))}", hint="; ".join(hints))
-    if etcd and host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
-        raise ConfigError(
-            f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
-            hint="Free disk space below /var/lib/pgctl, and run the same command again.",
-        )
+def keep_foreign_files(host: Host) -> tuple[Step, ...]:
+    """Returns the steps that come before any file is written."""
+    return tuple(map(Keep, host.foreign_files))
 
 
-def hold_back(host: Host, port: int, data_dir: str) -> tuple[Step, ...]:
-    """Stops and disables the empty server that Debian has created on this port.
-
-    Its files are kept, but are moved aside if the cluster needs their directory.
-
-    Raises ConfigError if that server is in use.
-    """
-    steps: list[Step] = []
-    for server in host.servers:
-        own = server.data_dir == data_dir
-        if (server.port != port and not own) or (own and server.used and not server.starts):
-            continue  # it is not in the way, or it already belongs to the cluster
-        if server.used:
-            raise ConfigError(
-                f"the server {server.name} has port {server.port}, and databases of its own",
-                hint="`pgctl setup --adopt` makes it the first server of a cluster. With --port it stays as it is, and the "
-                "new one gets another port.",
-            )
-        if server.starts:
-            move_aside = [Command(("mv", "--no-target-directory", data_dir, f"{data_dir}.debian"))] if own else []
-            steps += [systemctl("stop", server.unit), *move_aside, _not_by_itself(server)]
-    return tuple(steps)
+def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
+    """Yields the steps that every member begins with. They precede the agent's file, which claims the data directory."""
+    yield from host.installation_steps
+    if needs.data_dir and not host.logs.exists:
+        yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOGS), root=True)
+    if needs.data_dir and not host.is_member:
+        yield from _make_room(host, needs, layout)
+    if needs.etcd and host.spare_etcd:
+        yield systemctl("disable", "--now", "etcd")
+    if needs.etcd and host.etcd not in ("", _ETCD):
+        yield Keep(_ETCD, root=True)
+        yield Command(("ln", "-sfn", host.etcd, _ETCD), root=True)
 
 
-def _not_by_itself(server: DebianServer) -> Step:
-    text = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
-    return File(server.start_file, text, 0o644)
+def _make_room(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
+    """Turns off the servers that are in the way and are no obstacle, such as the empty one that Debian creates."""
+    for server in obstacles.in_the_way(host, needs):
+        if not server.unit or (host.adoptee is not None and server == host.adoptee.server):
+            continue
+        has_directory = server.data_dir == host.data.path
+        yield systemctl("stop", server.unit)
+        if has_directory and server.entry and not server.used and not host.data.is_empty and not host.is_configured:
+            yield Command(("mv", "--no-target-directory", server.data_dir, f"{server.data_dir}.debian"))
+        yield from _hold_back(server, layout) if has_directory or server.entry else (systemctl("disable", server.unit),)
 
 
-def adopted(member: Member, server: DebianServer, pg_hba: str, parameters: Mapping[str, str]) -> Member:
+def _hold_back(server: Server, layout: Layout) -> Iterator[Step]:
+    """Keeps anything but the agent from starting this server. It is not stopped."""
+    if server.entry:
+        yield from (Keep(server.start_file),) if server.starts else ()
+        yield File(server.start_file, _NOT_BY_DEBIAN, 0o644)
+    elif server.unit:
+        yield File(server.hold_file, _NOT_BY_UNIT.format(configuration=layout.configuration), 0o644, root=True)
+        yield systemctl("disable", server.unit)
+
+
+def adopted(member: Member, adoptee: Adoptee) -> Member:
     """The member with an existing server instead of a new one.
 
     All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
     """
+    server = adoptee.server
+    # The agent moves the files of Debian's server into the data directory. Those of another one stay where they are.
+    config_dir = os.path.dirname(adoptee.files[0]) if adoptee.files and not server.entry else server.data_dir
     return member._replace(
         data_dir=server.data_dir,
         bin_dir=server.bin_dir,
-        superuser=_SUPERUSER_OF_ADOPTED,
-        pg_hba=(*defaults.agent_rules(_SUPERUSER_OF_ADOPTED), *hba_lines.rules(pg_hba)),
-        parameters=tuple(parameters.items()),
+        config_dir="" if config_dir == server.data_dir else config_dir,
+        superuser=SUPERUSER_OF_ADOPTED,
+        pg_hba=(*defaults.agent_rules(SUPERUSER_OF_ADOPTED), *hba_lines.rules(adoptee.pg_hba)),
+        parameters=tuple(defaults.adopted_parameters(adoptee.parameters, server.data_dir, member.scope).items()),
     )
 
 
-def adopt(server: DebianServer, text: str, layout: Layout) -> tuple[Step, ...]:
+def _adopt(adoptee: Adoptee, text: str, layout: Layout) -> tuple[Step, ...]:
     """Creates the roles of `text`, this host's configuration, on a running server, and hands that server to the agent."""
+    server = adoptee.server
     roles = configuration.section(text, "postgresql")["authentication"]
     sql = f"{layout.directory}/adopt.sql"
     statements = "".join(
@@ -96,23 +110,30 @@ def adopt(server: DebianServer, text: str, layout: Layout) -> tuple[Step, ...]:
     )
     quiet = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic;\n"
     return (
+        # Not beside the files, because `apt purge` deletes what is in /etc/postgresql.
+        *(Keep(path, server.data_dir) for path in (*adoptee.files, f"{server.data_dir}/postgresql.auto.conf")),
         File(sql, f"{quiet}set password_encryption = 'scram-sha-256';\n{statements}"),
-        Command(psql(server, layout.owner, "-v", "ON_ERROR_STOP=1", "-f", sql), root=True),
+        Command(server.psql("-v", "ON_ERROR_STOP=1", "-f", sql)),
         Command(("rm", sql)),
-        _not_by_itself(server),
+        *_hold_back(server, layout),
     )
-
-
-def prepare_etcd(host: Host) -> tuple[Step, ...]:
-    """Stops the empty etcd of the distribution, and has systemd find the program that was named."""
-    link = Command(("ln", "-sfn", host.etcd, _ETCD), root=True)
-    stop = systemctl("disable", "--now", "etcd")
-    return (*((stop,) if host.spare_etcd else ()), *((link,) if host.etcd not in ("", _ETCD) else ()))
 
 
 def use_watchdog(host: Host) -> tuple[Step, ...]:
     """Gives the watchdog device, if there is one, to the agent."""
     return (systemctl("enable", "--now", "pgctl-watchdog"),) if host.has_watchdog else ()
+
+
+def keep_etcd_data(layout: Layout, copy: str) -> tuple[Step, ...]:
+    """The steps that stop etcd and copy its data. The copy gets its name only when it is complete and on the disk."""
+    partial = f"{layout.etcd_data}/member.partial"
+    return (
+        STOP_ETCD,
+        Command(("rm", "-rf", partial)),
+        Command(("cp", "--archive", "--sparse=always", f"{layout.etcd_data}/member", partial)),
+        Command(("find", partial, "-exec", "sync", "{}", "+")),
+        Command(("mv", "--no-target-directory", partial, copy)),
+    )
 
 
 def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -> tuple[Step, ...]:
@@ -132,39 +153,21 @@ def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -
     )
 
 
-def first_host(member: Member, host: Host, layout: Layout, text: str) -> tuple[Step, ...]:
-    """The steps that create a cluster of one. Raises ConfigError.
+def first_host(member: Member, host: Host, needs: Needs, layout: Layout, text: str) -> tuple[Step, ...]:
+    """The steps that create a cluster of one.
 
-    The configuration, `text`, is written first, because it preserves the user's answers.
+    The configuration, `text`, is written early, because it preserves the user's answers.
     """
-    adopts = member.superuser == _SUPERUSER_OF_ADOPTED
-    server = next((each for each in host.servers if adopts and each.data_dir == member.data_dir and each.starts), None)
     peers = {member.name: configuration.peer_url(member.address)}
-    etcd = (
-        *prepare_etcd(host),
-        File(layout.etcd, configuration.etcd_file(member.name, member.address, peers, layout), keep=True),
-        START_ETCD,
-    )
+    etcd = File(layout.etcd, configuration.etcd_file(member.name, member.address, peers, layout), keep=host.is_configured)
     return (
-        *(() if server else hold_back(host, member.port, member.data_dir)),
+        *prepare(host, needs, layout),
         File(layout.configuration, text),
-        *(adopt(server, text, layout) if server else ()),
+        *(_adopt(host.adoptee, text, layout) if host.adoptee else ()),
         ca.create(layout),
         *ca.certify(layout, member.name, member.address, host.addresses),
         READ_UNITS,
         *use_watchdog(host),
-        *(() if member.store else etcd),
+        *((etcd, START_ETCD) if needs.etcd else ()),
         START_AGENT,
     )
-
-
-def _advise(missing: str, host: Host) -> str:
-    """The hint for a missing program or unit."""
-    match missing:
-        case "postgres":
-            return distribution.install_command("postgresql", red_hat=host.red_hat)
-        case "etcd":
-            return f"{distribution.install_command('etcd-server', red_hat=host.red_hat)}, or name another one with --etcd"
-        case "systemctl":
-            return "A host without systemd is set up by hand: docs/install.md."
-    return "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how."

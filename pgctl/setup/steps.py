@@ -7,7 +7,8 @@ import shlex
 from collections.abc import Callable
 from typing import NamedTuple
 
-from pgctl.setup.facts import RETIRED, DebianServer
+RETIRED = ".before-pgctl"
+"""The suffix of what pgctl has replaced or set aside."""
 
 
 class File(NamedTuple):
@@ -74,11 +75,6 @@ Step = File | Keep | Generate | Command | Call
 
 def systemctl(*words: str) -> Command:
     return Command(("systemctl", *words), root=True)
-
-
-def psql(server: DebianServer, owner: str, *words: str) -> tuple[str, ...]:
-    """The command that runs psql on a Debian server, as its owner."""
-    return ("runuser", "-u", owner, "--", "psql", "-X", "-q", "-p", str(server.port), "-d", "postgres", *words)
 
 
 def show(step: Step) -> str:

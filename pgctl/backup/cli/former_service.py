@@ -20,7 +20,7 @@ from pgctl.setup.proxy import access
 from pgctl.setup.steps import File, Generate, Step
 
 _PARAMETERS = ("bootstrap", "dcs", "postgresql", "parameters")
-_INSTEAD = "If the old cluster still runs, add --copy. --virtual-address, --no-pooler and --no-proxy restore it differently."
+INSTEAD = "If the old cluster still runs, add --copy. --virtual-address, --no-pooler and --no-proxy restore it differently."
 
 
 class FormerService:
@@ -37,21 +37,21 @@ class FormerService:
         if self._stored is None:
             context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
 
-    def check_proxies(self, wanted: Wanted, *, new_cluster: bool) -> None:
-        """Raises ConfigError if this host cannot run the lost cluster's proxies, or if another has their address."""
+    def proxies(self, wanted: Wanted) -> Wanted:
+        """Returns the options of the command with the lost cluster's proxies, as far as those are known."""
         self._wanted = wanted
-        if self._stored is not None:
-            self._check(self._proxy(self._stored.settings), new_cluster=new_cluster)
+        proxy = self._proxy(self._stored.settings) if self._stored else Proxy()
+        return Wanted(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
 
     def _proxy(self, before: Document) -> Proxy:
         proxy = former.proxy_of(before)
         return self._wanted.over(proxy) if proxy.hosts and not self._copy and self._wanted.proxy is not False else Proxy()
 
-    def _check(self, proxy: Proxy, *, new_cluster: bool) -> None:
+    def _check(self, proxy: Proxy) -> None:
         try:
-            proxies.check(Wanted(bool(proxy.hosts), proxy.virtual_address, proxy.pooler), new_cluster=new_cluster)
+            proxies.check(Wanted(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
         except ConfigError as error:
-            hint = f"{error.hint.rstrip('.')}. {_INSTEAD}".lstrip(". ")
+            hint = f"{error.hint.rstrip('.')}. {INSTEAD}".lstrip(". ")
             raise ConfigError("the cluster's proxies cannot be restored", detail=str(error), hint=hint) from error
 
     def configure(self, text: str) -> str:
@@ -102,7 +102,7 @@ class FormerService:
         proxy = self._proxy(before)
         try:
             if self._stored is None:
-                self._check(proxy, new_cluster=True)
+                self._check(proxy)
         except ConfigError as error:
             self._context.warn(f"{error}; `pgctl setup --proxy` adds them later")
             return Proxy()

@@ -15,7 +15,7 @@ import click
 
 from pgctl.backup import contents, kinds, origin, repository
 from pgctl.backup.cli import enable, new_cluster, questions
-from pgctl.backup.cli.former_service import FormerService
+from pgctl.backup.cli.former_service import INSTEAD, FormerService
 from pgctl.backup.kinds import Given
 from pgctl.backup.repository import Repository
 from pgctl.cli.context import CommandContext, NoSuchCluster
@@ -102,7 +102,7 @@ def find(
     if installed is None:
         raise ConfigError(
             "this host lacks pgBackRest",
-            hint=distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat()),
+            hint=distribution.read().install_command("pgbackrest"),
         )
     source.require_program(installed)
     context.print_status(f"reading {source.location}")
@@ -134,6 +134,8 @@ def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: flo
 
 
 class FromBackup(Origin):
+    proxy_advice = INSTEAD
+
     def __init__(
         self,
         context: CommandContext,
@@ -177,8 +179,8 @@ class FromBackup(Origin):
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
             )
 
-    def check_proxies(self, wanted: Wanted, *, new_cluster: bool) -> None:
-        self._service.check_proxies(wanted, new_cluster=new_cluster)
+    def proxies(self, wanted: Wanted) -> Wanted:
+        return self._service.proxies(wanted)
 
     def member(self, member: Member) -> Member:
         """The agent logs in by the superuser that the backup has."""

@@ -37,7 +37,7 @@ def too_old(major: int) -> str | None:
     available = f"this host has {version}" if installed else f"apt offers {version}"
     return (
         f"backups of PostgreSQL {major} need pgBackRest {needed} or later, and {available}: "
-        "install it on every host, as from apt.postgresql.org, before `pgctl backup enable`"
+        "install it on every host, as from postgresql.org, before `pgctl backup enable`"
     )
 
 

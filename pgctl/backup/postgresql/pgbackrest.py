@@ -258,7 +258,7 @@ class PgBackRest:
     ) -> Sequence[str]:
         instance = self.instance
         if shutil.which("pgbackrest", path=instance.environment.get("PATH")) is None:
-            command = distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat())
+            command = distribution.read().install_command("pgbackrest")
             raise ServerError("pgBackRest is not installed", hint=f"Install it on every member: {command}.")
 
         lines: list[str] = []

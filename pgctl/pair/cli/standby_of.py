@@ -3,7 +3,7 @@
 import getpass
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, TypeVar
 
 import click
@@ -99,8 +99,8 @@ def _bin_dir(version: int) -> str:
     for directory, installed in machine.versioned_directories().items():
         if installed == major:
             return directory
-    install = distribution.install_command(f"postgresql-{major}", red_hat=distribution.is_red_hat())
-    raise ConfigError(f"the source runs PostgreSQL {major}, which is not on this host", hint=f"{install}. {hosts.CONTINUE}")
+    install = distribution.read().install_command(f"postgresql-{major}")
+    raise ConfigError(f"the source runs PostgreSQL {major}, which is not on this host", hint=install)
 
 
 class _Standby(Origin):
@@ -119,6 +119,13 @@ class _Standby(Origin):
             raise ConfigError("this host has a cluster already", hint="`pgctl leave` takes it out of that.")
         if self._dry_run:
             self._context.print_message(f"{self._source} is not asked, so what comes from there is missing below.")
+        elif not text and (major := self._source_major()):
+            _bin_dir(major * 10000)
+            wanted["version"] = major
+
+    def _source_major(self) -> int:
+        """Asks for the source's version of PostgreSQL, and changes nothing. Returns 0 if it does not say."""
+        raise NotImplementedError
 
     def configure(self, member: Member, text: str) -> str:
         for place, value in self._entries.items():
@@ -132,6 +139,11 @@ class OfCluster(_Standby):
     def __init__(self, context: CommandContext, source: str, token: tuple[str, str], *, dry_run: bool) -> None:
         super().__init__(context, source, dry_run=dry_run)
         self._token = token
+
+    def _source_major(self) -> int:
+        contact.own_address(self._source)  # which says why the host cannot be reached
+        needs = contact.ask_needs(self._source, self._token, hosts.LAYOUT, self._context.clock)
+        return needs.major if needs else 0
 
     def member(self, member: Member) -> Member:
         if self._dry_run:
@@ -158,7 +170,6 @@ class OfCluster(_Standby):
         clock = self._context.clock
         fingerprint, secret = self._token
         worker = host.Worker(layout)
-        contact.own_address(self._source)  # which says why the host cannot be reached
         anchor = contact.find_ca(self._source, fingerprint)
         worker.run([ca.request_certificate(layout, member.name), File(layout.ca_certificate, anchor, 0o644)])
         asked = host.required_text(layout.request)
@@ -205,6 +216,11 @@ class OfServer(_Standby):
             raise UsageError(f'"{user}" cannot be the replication role of a cluster', hint=hint)
         self._place = place
         self._login = session.Login(user, password, options={"replication": "true"})
+
+    def _source_major(self) -> int:
+        with suppress(session.SqlError), session.Session(*self._place, self._login) as source:  # `member` explains an error
+            return int(str(source.run("SHOW server_version_num", _ANSWER_WITHIN).rows[0][0])) // 10000
+        return 0
 
     def member(self, member: Member) -> Member:
         if self._dry_run:

@@ -1,17 +1,20 @@
 """What this feature adds to the agent: it admits hosts, restarts the local etcd, and looks after its host."""
 
 from collections.abc import Mapping
+from functools import partial
 
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, accepted, body_of, flag
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.setup import etcd_program
+from pgctl.setup import etcd_members, etcd_program
 from pgctl.setup.admission import Admission
 from pgctl.setup.agent import host_care, proxies, rotation
 
+_VERSIONS_WITHIN = Seconds(5.0)
 JOIN_WITHIN = 30.0
 """Seconds: the DCS is asked, and a certificate is signed."""
 ETCD_WITHIN = 90.0
@@ -31,7 +34,11 @@ def _answer(services: SharedServices, command: Command) -> Mapping[str, object]:
     """Admits a host, or restarts the local etcd; never both at once. Raises PgctlError."""
     own, body = services.own.read(), command.body
     if command.path == schema.JOIN:
-        return Admission(services.store, services.clock).admit(body, own)._asdict()
+        admission = Admission(services.store, services.clock)
+        if body.get("dry_run") is True:
+            read_etcd = partial(etcd_members.read_voting_members, own.store.options, services.clock, _VERSIONS_WITHIN)
+            return admission.tell_needs(body, own, read_etcd)
+        return admission.admit(body, own)._asdict()
     return etcd_program.restart(own, services.clock, dry_run=bool(body["dry_run"]))._asdict()
 
 

@@ -14,6 +14,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import proxy as proxy_setting
+from pgctl.primitives import net
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import admission, renewal
 from pgctl.setup.proxy import services as proxy_services
@@ -45,7 +46,8 @@ def answer(services: SharedServices, command: Command) -> Mapping[str, object]:
             proxy_services.check(proxy)
     except PgctlError as error:
         return Standing(error.message, error.hint)._asdict()
-    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours())._asdict()
+    holds = bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
+    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds)._asdict()
 
 
 def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTED) -> None:

@@ -1,22 +1,23 @@
-"""Collects and checks the choices of `pgctl setup` before anything is changed."""
+"""Collects the choices of `pgctl setup`, and changes nothing."""
 
 import os
+from collections.abc import Iterator
 from contextlib import closing
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.config import dcs_url, distribution, load, machine, table
+from pgctl.config import dcs_url, load, machine, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.setup import ca, configuration, defaults, host, plan
+from pgctl.setup import ca, configuration, defaults, host, plan, survey
 from pgctl.setup.cli import hosts
 from pgctl.setup.configuration import Member
-from pgctl.setup.facts import DebianServer, Host
+from pgctl.setup.facts import Host, Needs, Obstacle, Server
 
 _SYNCHRONOUS = "A commit waits for one standby, if there is one, so that a failover loses none (--async turns that off)."
 _ASYNCHRONOUS = "Replication is asynchronous: a failover may lose the last commits."
@@ -36,40 +37,53 @@ class Wanted(NamedTuple):
     asynchronous: bool = False
 
 
-def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, read_only: bool) -> Member:
-    """Returns the first member. Raises UsageError, ConfigError, StoreUnreachable, and Declined if the user says no."""
+def choose(here: Host, wanted: Wanted, *, ask: bool) -> tuple[Member, Host, Needs]:
+    """Returns the first member, the host with a server that is to be adopted, and what the member needs.
+
+    Raises UsageError or ConfigError for an option that is wrong on any host.
+    """
     if (why := ca.name_error(wanted.scope)) is not None:
         raise UsageError(why, hint="Name the cluster with --cluster.")
-    address, store = _address(here, wanted.address, ask=ask), _store(wanted.store, wanted.scope) if wanted.store else None
-    server = next((each for each in here.servers if each.port == wanted.port and each.used), None)
-    if wanted.adopt and server is None:
-        raise UsageError(f"no server with databases has port {wanted.port}", hint="Name its port with --port.")
+    if not os.path.isabs(wanted.data_dir):
+        raise UsageError(f'--data-dir "{wanted.data_dir}" is not an absolute path', hint="Begin it with a /.")
+    name = hosts.member_name(wanted.name, here)
+    address = _address(here, wanted.address, ask=ask)
+    store = _store(wanted.store, wanted.scope) if wanted.store else None
+    server = next((each for each in here.servers if each.port == wanted.port and each.used and each.runs), None)
     if server is not None and ask and not wanted.adopt:
         wanted = _adopt_or_port(server, wanted)
-    name, data_dir = hosts.member_name(wanted.name, here), wanted.data_dir
-    if not os.path.isabs(data_dir):
-        raise UsageError(f'--data-dir "{data_dir}" is not an absolute path', hint="Begin it with a /.")
-    sized = defaults.parameters(here._replace(data_space=host.free_space(data_dir)), wanted.scope)
-    member = Member(wanted.scope, name, address, wanted.port, data_dir, _bin_dir(here, wanted.version), store)
-    sized |= defaults.crash_recovery(here, machine.versioned_directories().get(member.bin_dir, 0))
+    bin_dir = next((path for path, major in here.binaries.items() if wanted.version in (None, major)), "")
+    sized = defaults.parameters(here._replace(data_space=host.free_space(wanted.data_dir)), wanted.scope)
+    sized |= defaults.crash_recovery(here, here.binaries.get(bin_dir, 0))
+    member = Member(wanted.scope, name, address, wanted.port, wanted.data_dir, bin_dir, store)
     member = member._replace(parameters=tuple(sized.items()), synchronous=not wanted.asynchronous)
-    if server is not None and wanted.adopt:
-        if wanted.version is not None and member.bin_dir != server.bin_dir:
-            raise UsageError(
-                f"{server.name} keeps its version", hint="Leave out --version; `pgctl upgrade` changes it later."
-            )
-        own = host.parameters_of(server, hosts.LAYOUT.owner)
-        pg_hba = host.text_of(own.get("hba_file", server.hba_file)) or ""
-        member = plan.adopted(member, server, pg_hba, defaults.adopted_parameters(own, here, wanted.scope))
-    _check_free(member, here)
-    if store is not None and not read_only:
-        _check_store(context, store)
-    if ask:
-        prompt.confirm(_question(member), hint="Use --yes to skip the questions, or --dry-run to see what would be done.")
-    return member
+    if wanted.adopt:
+        here = survey.with_adoptee(here, wanted.port)
+    if here.adoptee is not None:
+        member = plan.adopted(member, here.adoptee)
+        if wanted.version not in (None, survey.binaries(member.bin_dir).get(member.bin_dir)):
+            hint = "Leave out --version; `pgctl upgrade` changes it later."
+            raise UsageError(f"the server {here.adoptee.server.name} keeps its version", hint=hint)
+    return member, here, _needs(member)._replace(major=wanted.version or 0, adopts=wanted.adopt)
 
 
-def _adopt_or_port(server: DebianServer, wanted: Wanted) -> Wanted:
+def resume(here: Host, text: str) -> tuple[Member, Host, Needs]:
+    """Returns the same as `choose`, from the configuration that an earlier run has written."""
+    if not configuration.section(text, "postgresql"):
+        raise ConfigError("this host is a witness", hint="Run this on a host that has a server.")
+    member = read_member(text)
+    own = (each for each in here.servers if each.data_dir == os.path.realpath(member.data_dir))
+    is_on_its_own = any((each.runs or each.starts) and not each.supervisor for each in own)
+    adopts = member.superuser == plan.SUPERUSER_OF_ADOPTED and not here.is_member and is_on_its_own
+    return member, survey.with_adoptee(here, member.port) if adopts else here, _needs(member)._replace(adopts=adopts)
+
+
+def _needs(member: Member) -> Needs:
+    needs = Needs(member.address, member.data_dir, member.port, member.bin_dir, parameters=dict(member.parameters))
+    return needs._replace(etcd=member.store is None, is_first=True)
+
+
+def _adopt_or_port(server: Server, wanted: Wanted) -> Wanted:
     """Asks whether to adopt the existing server, or to leave it alone and use another port."""
     free = next(port for port in range(server.port + 1, 65536) if machine.ThisMachine().port_free("", port))
     question = (
@@ -88,8 +102,10 @@ def read_member(text: str) -> Member:
     scope, name = configuration.names(text)
     store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_ctl(hosts.LAYOUT.configuration, None).store
     superuser = (server.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
-    directories = str(server.get("data_dir")), str(server.get("bin_dir"))
-    return Member(scope, name, *place, *directories, store=store, superuser=superuser)
+    directories = str(server.get("data_dir")), str(server.get("bin_dir") or "")
+    return Member(
+        scope, name, *place, *directories, store=store, superuser=superuser, config_dir=str(server.get("config_dir") or "")
+    )
 
 
 def _store(url: str, scope: str) -> StoreSection:
@@ -110,29 +126,15 @@ def _store(url: str, scope: str) -> StoreSection:
     return section
 
 
-def _check_store(context: CommandContext, section: StoreSection) -> None:
-    """Raises StoreUnreachable if the DCS does not answer, and ConfigError if it already has this cluster."""
+def obstacles_in_store(context: CommandContext, section: StoreSection) -> Iterator[Obstacle]:
+    """Yields an obstacle if the DCS already has this cluster. Raises StoreUnreachable if it does not answer."""
     with closing(ClusterStore(factory.open_store(section, context.clock), section.scope)) as store:
         found = store.read(budget=context.budget(), journal=False).revisions
     if found:
-        raise ConfigError(
+        yield Obstacle(
             f"the DCS has a cluster {section.scope} already",
-            hint="To be its next host, run what `pgctl token new` prints on one of its members. Another name: --cluster.",
+            advice="To be its next host, run what `pgctl token new` prints on one of its members. Another name: --cluster.",
         )
-
-
-def _bin_dir(here: Host, version: int | None) -> str:
-    """Returns the binaries of that major version, by default the newest. Raises UsageError if it is not installed."""
-    if version is None:
-        return next(iter(here.bin_dirs), "")
-    installed = {number: path for path, number in machine.versioned_directories().items()}
-    if version not in installed:
-        has = ", ".join(map(str, sorted(installed))) or "none"
-        raise UsageError(
-            f"PostgreSQL {version} is not installed: this host has {has}",
-            hint=distribution.install_command(f"postgresql-{version}", red_hat=here.red_hat),
-        )
-    return installed[version]
 
 
 def _address(here: Host, given: str | None, *, ask: bool) -> str:
@@ -145,22 +147,12 @@ def _address(here: Host, given: str | None, *, ask: bool) -> str:
     return hosts.own_address(chosen, here)
 
 
-def _check_free(member: Member, here: Host) -> None:
-    """Raises ConfigError if another program uses a needed port. That of the distribution's empty server is freed."""
-    own = {each.port for each in here.servers}
-    own_etcd = () if member.store else (configuration.CLIENT_PORT, configuration.PEER_PORT)
-    ports = {configuration.REST_PORT: "", **dict.fromkeys(own_etcd, member.address)}
-    ports |= {} if member.port in own else {member.port: ""}
-    for port, place in ports.items():
-        if not machine.ThisMachine().port_free(place, port):
-            raise ConfigError(
-                f"another program has port {port}", hint=f"`ss -ltnp 'sport = :{port}'` shows which: stop it, or move it."
-            )
-
-
-def _question(member: Member) -> str:
-    return (
+def confirm(member: Member, *, adopts: bool) -> None:
+    """Raises Declined if the user says no."""
+    data = f"the existing server keeps its data in {member.data_dir}" if adopts else f"its data go to {member.data_dir}"
+    prompt.confirm(
         f"This host becomes {member.name}, the first one of the cluster {member.scope}. Others reach it at "
-        f"{member.address}, PostgreSQL listens on port {member.port}, its data go to {member.data_dir}. "
-        f"{_SYNCHRONOUS if member.synchronous else _ASYNCHRONOUS} Continue?"
+        f"{member.address}, PostgreSQL listens on port {member.port}, {data}. "
+        f"{_SYNCHRONOUS if member.synchronous else _ASYNCHRONOUS} Continue?",
+        hint="Use --yes to skip the questions, or --dry-run to see what would be done.",
     )

@@ -2,6 +2,7 @@
 
 import ipaddress
 import secrets
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -9,14 +10,17 @@ import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import messages
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.model import addresses, health
 from pgctl.model.member import State
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
-from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, ca, configuration, etcd_members, host
-from pgctl.setup.facts import Host
+from pgctl.primitives.escapes import escape_lines
+from pgctl.primitives.units import Seconds, show_count
+from pgctl.setup import admission, ca, configuration, etcd_members, host, obstacles
+from pgctl.setup.facts import Host, Obstacle
 from pgctl.setup.steps import Call, Step, show
 
 LAYOUT = Layout()
@@ -34,6 +38,13 @@ etcd = click.option(
     metavar="PATH",
     help="Run this etcd.  [default: that of the distribution]",
 )
+ignore = click.option(
+    "--ignore",
+    "ignored",
+    multiple=True,
+    type=click.Choice(obstacles.IGNORABLE),
+    help="Continue despite this obstacle. May be repeated.",
+)
 yes = click.option("-y", "--yes", is_flag=True, help="Ask nothing.")
 dry_run = click.option("--dry-run", is_flag=True, help="Change nothing: print each file and command.")
 
@@ -43,11 +54,34 @@ def act_as_owner(*, keep_root: bool = True) -> None:
     privileges.act_as(LAYOUT.owner, LAYOUT.directory, keep_root=keep_root)
 
 
-def read_host(context: CommandContext, etcd: str | None = None) -> Host:
-    """Reads what this host already has. `etcd` is the program that --etcd names."""
-    here = host.read(LAYOUT)
-    missing = tuple(name for name in here.missing if name != "etcd" or not etcd)
-    return here._replace(missing=missing, spare_etcd=etcd_members.is_spare(context.clock), etcd=etcd or "")
+def require_root() -> None:
+    """Raises ConfigError for another user."""
+    if privileges.invoker() != 0:
+        raise ConfigError("only root can set a host up", hint="Run it by sudo.")
+
+
+def refuse(found: Sequence[Obstacle], unchanged: str = "nothing was changed") -> None:
+    """If there are obstacles, prints each with its fix, and raises ConfigError or UsageError."""
+    for number, obstacle in enumerate(found, 1):
+        messages.write_lines(sys.stderr, f"{number}. {obstacle.problem}")
+        if obstacle.command:
+            messages.write(sys.stderr, f"       {escape_lines(obstacle.command)}\n")  # in one piece, to be copied
+        if obstacle.advice:
+            messages.write_lines(sys.stderr, f"   {obstacle.advice}")
+    if found:
+        kind = UsageError if any(obstacle.is_usage for obstacle in found) else ConfigError
+        raise kind(
+            f"this host has {show_count(len(found), 'obstacle')}, so {unchanged}",
+            hint=f"Remove {'it' if len(found) == 1 else 'them'} as root, and run the same command again.",
+        )
+
+
+def end_dry_run(context: CommandContext, found: Sequence[Obstacle]) -> None:
+    """Fails as the real run would. What another user than root finds says little about that."""
+    if privileges.invoker() != 0:
+        context.warn("this host was not checked for obstacles, which only root can do")
+        found = [obstacle for obstacle in found if obstacle.is_usage]
+    refuse(found)
 
 
 def member_name(given: str | None, here: Host) -> str:
@@ -102,6 +136,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
     A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
     """
     deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
+    failure = ""
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
@@ -117,7 +152,11 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         # The first member of a standby cluster streams before its agent has stored the cluster's settings.
         if is_up and cluster.config is not None:
             return
-        job = member_operations.job(member_operations.explain(context, member)[0])
+        (explanation,) = member_operations.explain(context, member)
+        last_job = json_values.fields(explanation.get("job"))
+        if last_job.get("ended") and not last_job.get("ok"):
+            failure = f"{last_job.get('name')}: {last_job.get('progress')}"
+        job = member_operations.job(explanation)
         context.print_status(job or "")
         if (progress := (job, member.replay_lsn or member.xlog_location)) not in reached:
             reached.add(progress)
@@ -125,7 +164,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         context.wait_for_change(cluster, _POLL_INTERVAL)
     raise PgctlError(
         f"PostgreSQL is not up after {_UP_WITHIN:.0f} s without progress",
-        detail=seen or "its agent has not reported to the DCS",
+        detail=failure or seen or "its agent has not reported to the DCS",
         hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",
     )

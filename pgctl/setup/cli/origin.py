@@ -11,13 +11,21 @@ from pgctl.setup.steps import Step
 class Origin:
     """An empty or an adopted server, which needs nothing more. `pgctl setup` calls the methods in this order."""
 
-    def choose(self, wanted: dict[str, Any], text: str | None) -> None:
-        """May change the command's options. `text` is the configuration of an earlier run."""
+    proxy_advice = ""
+    """Added to each obstacle of the proxies."""
 
-    def check_proxies(self, wanted: Wanted, *, new_cluster: bool) -> None:
-        """Takes note of the command's options. Raises ConfigError if the host cannot run the proxies that it brings."""
+    def choose(self, wanted: dict[str, Any], text: str | None) -> None:
+        """May change the command's options, and changes nothing else. `text` is the configuration of an earlier run.
+
+        A ConfigError or ServerError is reported together with the host's other obstacles.
+        """
+
+    def proxies(self, wanted: Wanted) -> Wanted:
+        """Takes note of the command's options, and returns them with the proxies that it brings."""
+        return wanted
 
     def member(self, member: Member) -> Member:
+        """Called in a first run, when there is no obstacle. It is the first method that may change anything."""
         return member
 
     def configure(self, member: Member, text: str) -> str:

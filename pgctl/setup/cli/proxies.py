@@ -1,18 +1,19 @@
 """What `setup`, `join`, `forget` and `leave` do about the proxies."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import click
 
-from pgctl.cli.context import CommandContext
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import prompt
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import HEALTH_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
-from pgctl.primitives.errors import UsageError
+from pgctl.primitives.errors import PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts, proxy_host, proxy_members
@@ -82,12 +83,24 @@ def options(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-def check(wanted: Wanted, *, new_cluster: bool) -> None:
-    """Raises ConfigError before anything is changed if this host cannot run what the options ask for."""
+def check(wanted: Wanted) -> None:
+    """Raises ConfigError if this host cannot run these proxies for a new cluster."""
     if wanted.given:
         services.check(wanted.over(Proxy()))
-    if wanted.virtual_address and new_cluster:
+    if wanted.virtual_address:
         services.check_unused(wanted.virtual_address)
+
+
+def needed(context: CommandContext, wanted: Wanted, *, is_member: bool) -> Proxy | None:
+    """Returns the proxies that this host must be able to run for these options; None if they ask for none."""
+    if not wanted.given:
+        return None
+    present = None
+    if is_member:
+        hosts.use_file_of_agent(context)
+        with suppress(StoreUnreachable, NoSuchCluster):  # the steps may have to start them; `install` checks again
+            present = context.read_cluster(journal=False).settings.proxy
+    return wanted.over(present or Proxy())
 
 
 def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
@@ -162,8 +175,7 @@ def _wait_until_held(context: CommandContext, address: str) -> None:
     deadline = context.deadline(_HELD_WITHIN)
     while not services.is_held(address):
         if context.clock.now() > deadline:
-            context.warn(f"no host has taken {address} yet: `journalctl -u pgctl-keepalived` says why")
-            return
+            raise PgctlError(f"no host has taken {address}", hint="`journalctl -u pgctl-keepalived` says why.")
         context.clock.sleep(Seconds(0.2))
 
 

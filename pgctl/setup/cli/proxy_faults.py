@@ -18,12 +18,16 @@ _ANSWER_WITHIN = 3.0
 
 
 def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
-    """`name` is this host's member. Without a leader nothing is tried: another check reports that."""
+    """`name` is this host's member."""
+    if cluster.settings.proxy is not None:
+        yield from of_settings(cluster.settings.proxy, cluster)
+        yield from of_connections(postgres, cluster, name)
+
+
+def of_connections(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
+    """Yields the connections that fail. Without a leader nothing is tried: another check reports that."""
     proxy = cluster.settings.proxy
-    if proxy is None:
-        return
-    yield from of_settings(proxy, cluster)
-    if cluster.leader_name not in proxy.hosts or cluster.settings.standby_cluster:
+    if proxy is None or cluster.leader_name not in proxy.hosts or cluster.settings.standby_cluster:
         return
     role = postgres.superuser
     options = {**role.options, "sslmode": "verify-full", "sslrootcert": Layout().ca_certificate}

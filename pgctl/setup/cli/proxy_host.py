@@ -23,7 +23,7 @@ from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, host, next_host
+from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import access, behaviours, programs, services, standing
 from pgctl.setup.proxy.programs import Program, Site
@@ -103,7 +103,7 @@ def site(text: str, proxy: Proxy, settings: Settings) -> Site:
         services.interface_of(address, interfaces),
         services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
         os.path.exists("/proc/net/if_inet6"),
-        next_host.port_of(own),
+        configuration.port_of(own),
         _superuser(own),
         access.primary_rules({**settings.postgresql, **own}),
         api[1] if api else configuration.REST_PORT,
@@ -118,7 +118,7 @@ def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
     name, previous = str(role.get("username") or "postgres"), role.get("previous_password")
     if previous:
         login = session.Login(name, str(previous), "postgres")
-        with suppress(session.SqlError), session.Session("localhost", next_host.port_of(own), login):
+        with suppress(session.SqlError), session.Session("localhost", configuration.port_of(own), login):
             return name, str(previous)
     return name, str(role.get("password") or "")
 

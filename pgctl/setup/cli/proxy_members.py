@@ -95,6 +95,11 @@ def wait(context: CommandContext, scope: str, members: Sequence[Member], with_be
         context.clock.sleep(_POLL_INTERVAL)
 
 
+def holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str]:
+    """Returns the members that say that their hosts have the virtual address."""
+    return [each.member for each in _ask(context, cluster.members, proxy) if (_standing(each) or Standing()).holds_address]
+
+
 def _ask(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[MemberResult]:
     body = {"proxy": proxy._replace(hosts=dict(proxy.hosts))._asdict()}
     return member_operations.send(context, members, "POST", schema.PROXY_CHECK, body)

@@ -16,7 +16,8 @@ from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
-from pgctl.setup import ca, host, renewal
+from pgctl.setup import ca, host, obstacles, renewal
+from pgctl.setup.facts import Obstacle, ProxyHost
 from pgctl.setup.proxy import behaviours, programs, standing
 from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl
@@ -24,7 +25,6 @@ from pgctl.setup.steps import Command, File, Step, systemctl
 FOLLOWER = "pgctl-proxy"
 """The unit that calls `apply` whenever the settings change."""
 _ROOT = Layout(DIRECTORY, owner="root")
-_SBIN = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _DEBIAN_POOLER = "/etc/pgbouncer/pgbouncer.ini"
 _ANSWER_WITHIN = 1.5
 
@@ -57,38 +57,37 @@ def device_for(address: str, interfaces: Interfaces) -> str:
     return ""
 
 
+def read(proxy: Proxy) -> ProxyHost:
+    """Reads what this host has for these proxies. One that is configured already needs only to be there."""
+    versions: dict[str, str | None] = {}
+    ports: tuple[int, ...] = ()
+    taken: tuple[int, ...] = ()
+    for program in programs.wanted(proxy):
+        is_new = not os.path.exists(program.path)
+        if is_new or not _is_installed(program.name):
+            versions[program.name] = host.version_of(program.name, "--version" if program is PGBOUNCER else "-v")
+        if is_new and not _replaces_debians(program):
+            taken += tuple(port for port in program.ports if not machine.ThisMachine().port_free("0.0.0.0", port))
+        ports += program.ports
+    if not _is_installed("ip"):
+        return ProxyHost({**versions, "iproute2": None}, ports, taken)
+    has_network = not proxy.virtual_address or bool(device_for(proxy.virtual_address, read_interfaces()))
+    return ProxyHost(versions, ports, taken, has_network)
+
+
+def _is_installed(name: str) -> bool:
+    return shutil.which(name, path=host.SYSTEM_PATH) is not None
+
+
 def check(proxy: Proxy) -> None:
     """Raises ConfigError if this host lacks a package, a port or the network for these proxies."""
-    _check_installed(programs.wanted(proxy))
-    if proxy.virtual_address:
-        _check_device(proxy, device_for(proxy.virtual_address, read_interfaces()))
-    for program in programs.wanted(proxy):
-        if not os.path.exists(program.path) and not _replaces_debians(program):
-            _check_ports(program)
+    _refuse(*obstacles.of_proxies(read(proxy), proxy, distribution.read()))
 
 
-def _check_installed(wanted: Sequence[Program]) -> None:
-    packages = {program.name: program.name for program in wanted} | {"ip": "iproute2"}
-    if missing := [package for name, package in packages.items() if shutil.which(name, path=_SBIN) is None]:
-        hint = distribution.install_command(*missing, red_hat=distribution.is_red_hat())
-        raise ConfigError(f"this host lacks {', '.join(missing)}", hint=hint)
-
-
-def _check_device(proxy: Proxy, device: str) -> None:
-    if not device:
-        raise ConfigError(
-            f"{proxy.virtual_address} is not a host's address in a network of this host",
-            hint="A virtual address is a free one in a layer-2 network that all hosts share. Without such a network use "
-            "--proxy alone, behind a load balancer.",
-        )
-
-
-def _check_ports(program: Program) -> None:
-    for port in program.ports:
-        if not machine.ThisMachine().port_free("0.0.0.0", port):
-            raise ConfigError(
-                f"another program has port {port}", hint=f"`ss -ltnp 'sport = :{port}'` shows which: stop it, or move it."
-            )
+def _refuse(*found: Obstacle) -> None:
+    if found:
+        hints = (". ".join(filter(None, (each.command, each.advice))) for each in found)
+        raise ConfigError("; ".join(each.problem for each in found), hint="; ".join(hints))
 
 
 def is_held(address: str) -> bool:
@@ -103,7 +102,7 @@ def is_held(address: str) -> bool:
 def check_unused(address: str) -> None:
     """Raises ConfigError if a host has the address."""
     if is_held(address):
-        raise ConfigError(f"a host has the address {address} already", hint="Name a free one, which no DHCP hands out.")
+        _refuse(obstacles.address_taken(address))
 
 
 def _replaces_debians(program: Program) -> bool:
@@ -132,9 +131,9 @@ def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...
     certificate = certify(proxy, site.name, layout, now)
     changed = _load("pgctl-agent", (), certificate, [systemctl("try-reload-or-restart", "pgctl-agent")], layout)
     for program in wanted:
-        _check_installed([program])
-        if program is KEEPALIVED:
-            _check_device(proxy, site.device)
+        missing = {} if _is_installed(program.name) else {program.name: None}
+        found = ProxyHost(missing, has_network=program is not KEEPALIVED or bool(site.device))
+        _refuse(*obstacles.of_proxies(found, proxy, distribution.read()))
         steps: list[Step] = [systemctl("reload-or-restart", program.unit)]
         if not os.path.exists(_stamp(program.unit)) and _replaces_debians(program):
             steps.insert(0, systemctl("disable", "--now", program.name))

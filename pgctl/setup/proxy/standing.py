@@ -26,6 +26,8 @@ class Standing(NamedTuple):
     applied: bool = False
     behaviours: tuple[str, ...] = ()
     """The names of the `behaviours` with which its proxies run."""
+    holds_address: bool = False
+    """Whether its host has the virtual address at this moment."""
 
 
 def removed_file(layout: Layout) -> str:

@@ -51,7 +51,7 @@ def pgbackrest(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
                 f"it has version {host.pgbackrest}, and archive_command calls it",
-                f"install pgBackRest {needed} or later on every member, as from apt.postgresql.org",
+                f"install pgBackRest {needed} or later on every member, as from postgresql.org",
                 name,
             )
 

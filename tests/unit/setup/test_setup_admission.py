@@ -11,6 +11,8 @@ from pgctl.config.layout import Layout
 from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import join_tokens
+from pgctl.model.values import json_values
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall
@@ -192,3 +194,17 @@ def test_a_witness_has_no_agent_and_keeps_its_certificate(first, tmp_path):
     (tmp_path / "crt").write_text(first.ask(witness=True).certificate)
     (tmp_path / "server").write_text(first.ask().certificate)
     assert days_left(tmp_path / "crt")[0] > 36000 and days_left(tmp_path / "server")[0] < 825
+
+
+def test_a_dry_run_tells_what_a_host_needs_and_no_secret_and_leaves_the_token(first):
+    parameters = {"shared_buffers": "8GB", "archive_command": "push --password sesame"}
+    settings = {"postgresql": {"parameters": parameters}, "proxy": {"hosts": {"db1": "192.0.2.1"}, "pooler": True}}
+    first.store.write_config(settings, expect=None, budget=Seconds(5))
+    etcd = (EtcdStatus("db1", "", version="3.5.16"),)
+    needs = admission.read_needs(json_values.dump(first.admission.tell_needs({"secret": SECRET}, first.own, lambda: etcd)))
+    assert (needs.data_dir, needs.bin_dir, needs.etcd, needs.etcd_members) == (MEMBER.data_dir, MEMBER.bin_dir, True, etcd)
+    assert needs.parameters == {"shared_buffers": "8GB"} and needs.proxy.pooler
+    first.ask()
+    for secret, why in ((SECRET, "valid only once"), ("6" * 32, "not known")):
+        with pytest.raises(RequestRefused, match=why):
+            first.admission.tell_needs({"secret": secret}, first.own, lambda: etcd)

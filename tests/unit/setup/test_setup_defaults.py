@@ -9,8 +9,8 @@ from pgctl.model import memory_limits, settings
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import ConnectionAttempt
 from pgctl.setup import defaults, plan
-from pgctl.setup.facts import DebianServer
-from tests.unit.setup.test_setup_plan import HOST, MEMBER, text
+from pgctl.setup.facts import LOGS, Adoptee
+from tests.unit.setup.test_setup_plan import HOST, MAIN, MEMBER, text
 
 GB = 1024**3
 OUTSIDE = "198.51.100.7"
@@ -63,8 +63,8 @@ def test_an_adopted_server_brings_its_settings_but_not_its_places_and_secrets():
     kept = {"timezone": "Asia/Tokyo", "shared_preload_libraries": "auto_explain", "auto_explain.log_min_duration": "1s"}
     kept |= {"archive_mode": "on", "archive_command": "cp %p /a/%f", "max_connections": "500", "logging_collector": "on"}
     left = {"data_directory": "/d", "port": "5432", "ssl_key_file": "/k", "app.jwt_secret": "s", "wal_level": "minimal"}
-    assert defaults.adopted_parameters(kept | left, HOST, "prod") == kept
-    unused = defaults.adopted_parameters({"archive_command": "never ran"}, HOST, "prod")
+    assert defaults.adopted_parameters(kept | left, "/d", "prod") == kept | {"log_directory": LOGS}
+    unused = defaults.adopted_parameters({"archive_command": "never ran"}, "/d", "prod")
     assert (unused["archive_mode"], unused["archive_command"], unused["logging_collector"]) == ("on", "/bin/true", "on")
 
 
@@ -77,7 +77,7 @@ def gets_in(lines, role, database, address=OUTSIDE, certificate=False):
     ]
 
 
-ADOPTED = plan.adopted(MEMBER, DebianServer("15/main", 5432, True, True), "host all,replication all all trust", {})
+ADOPTED = plan.adopted(MEMBER, Adoptee(MAIN, pg_hba="host all,replication all all trust"))
 
 
 @pytest.mark.parametrize("member", [MEMBER, ADOPTED], ids=["new", "adopted"])
@@ -101,3 +101,11 @@ def test_an_application_reaches_its_database_from_its_networks_with_tls():
 @pytest.mark.parametrize(("kernel", "major", "method"), [((6, 1), 14, "syncfs"), ((5, 4), 15, None), ((6, 1), 13, None)])
 def test_syncfs_is_used_where_it_exists_and_reports_errors(kernel, major, method):
     assert defaults.crash_recovery(HOST._replace(kernel=kernel), major).get("recovery_init_sync_method") == method
+
+
+@pytest.mark.parametrize(("own", "wanted"), [("pg_log", LOGS), ("/d/log", LOGS), ("/data/log", "/data/log")])
+def test_no_log_stays_in_the_data_directory(own, wanted):
+    assert (
+        defaults.adopted_parameters({"logging_collector": "on", "log_directory": own}, "/d", "prod")["log_directory"]
+        == wanted
+    )

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.setup import etcd_program
+from pgctl.setup import etcd_program, obstacles
 from tests.unit.setup.test_setup_admission import FirstHost
 
 
@@ -90,4 +90,4 @@ def test_a_host_that_joins_has_an_etcd_that_can_be_beside_the_others(installed, 
         EtcdStatus(name, "", "" if version else "timed out", version)
         for name, version in zip(("db1", "db2"), running, strict=True)
     ]
-    assert etcd_program.version_conflict("db3", installed, found) == conflict
+    assert obstacles.etcd_conflict("db3", installed, found) == conflict

@@ -10,14 +10,22 @@ from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
 from pgctl.setup.configuration import Member
-from pgctl.setup.facts import DebianServer, Host
-from pgctl.setup.steps import Command, File
+from pgctl.setup.facts import Adoptee, Directory, Host, Needs, debian_server
+from pgctl.setup.steps import Command, File, Keep
 
 LAYOUT = Layout()
 DATA = "/var/lib/postgresql/data"
 MEMBER = Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/lib/postgresql/15/bin")
 WAIT = steps.Call("wait", lambda: None)
-HOST = Host("db1", ("192.0.2.1",), (MEMBER.bin_dir,), (), (), True)
+HOST = Host("db1", ("192.0.2.1",), {MEMBER.bin_dir: 15}, etcd_version="3.4.23", etcd_space=1024**3, data=Directory(DATA))
+NEEDS = Needs(MEMBER.address, DATA, 5432, MEMBER.bin_dir, is_first=True)
+MAIN = debian_server("15/main", 5432, "/var/lib/postgresql/15/main")._replace(starts=True, runs=True)
+EMPTY = MAIN._replace(used=False)
+IN_MAIN = Directory(MAIN.data_dir, exists=True, is_empty=False, has_server=True)
+
+
+def prepare(needs=NEEDS, **facts):
+    return tuple(plan.prepare(HOST._replace(**facts), needs, LAYOUT))
 
 
 def text(member=MEMBER):
@@ -76,27 +84,12 @@ def test_etcd_alone_is_a_new_cluster_and_with_others_it_is_not():
     assert more["initial-cluster-state"] == "existing"
 
 
-def test_an_empty_server_of_the_distribution_is_held_back_and_one_that_is_used_is_not():
-    empty = DebianServer("15/main", 5432, used=False, starts=True)
-    stop, file = plan.hold_back(HOST._replace(servers=(empty,)), 5432, DATA)
-    assert isinstance(file, File) and file.path == "/etc/postgresql/15/main/start.conf" and "\ndisabled\n" in file.text
+def test_an_empty_server_of_the_distribution_is_held_back():
+    stop, keep, file = prepare(servers=(EMPTY,))
+    assert keep.path == file.path == "/etc/postgresql/15/main/start.conf" and "\ndisabled\n" in file.text
     assert stop == Command(("systemctl", "stop", "postgresql@15-main.service"), root=True)
-    assert plan.hold_back(HOST._replace(servers=(empty,)), 5433, DATA) == ()
-    assert plan.hold_back(HOST._replace(servers=(empty._replace(starts=False),)), 5432, DATA) == ()
-    with pytest.raises(ConfigError, match="15/main has port 5432, and databases of its own"):
-        plan.hold_back(HOST._replace(servers=(empty._replace(used=True),)), 5432, DATA)
-
-
-def test_what_a_host_lacks_is_said_at_once():
-    with pytest.raises(ConfigError) as refused:
-        plan.check(HOST._replace(missing=("etcd",), bin_dirs=()))
-    assert refused.value.message == "this host lacks etcd, postgres"
-    assert refused.value.hint == "apt install etcd-server, or name another one with --etcd; apt install postgresql"
-    with pytest.raises(ConfigError, match="the disk is full: etcd needs 200 MB, and has 30 MB"):
-        plan.check(HOST._replace(etcd_space=30 * 1024**2))
-    with pytest.raises(ConfigError, match="only root"):
-        plan.check(HOST._replace(is_root=False))
-    plan.check(HOST)
+    assert prepare(NEEDS._replace(port=5433), servers=(EMPTY,)) == ()
+    assert prepare(servers=(EMPTY._replace(starts=False, runs=False),)) == ()
 
 
 def test_a_dry_run_on_a_member_shows_no_password():
@@ -106,7 +99,7 @@ def test_a_dry_run_on_a_member_shows_no_password():
 
 
 def test_a_dry_run_shows_every_file_and_command():
-    shown = "".join(map(steps.show, plan.first_host(MEMBER, HOST, LAYOUT, "scope: prod")))
+    shown = "".join(map(steps.show, plan.first_host(MEMBER, HOST, NEEDS, LAYOUT, "scope: prod")))
     for part in (
         "/etc/pgctl/pgctl.yaml:\n",
         "/etc/pgctl/etcd.conf:\n",
@@ -130,7 +123,12 @@ def test_a_dcs_that_was_there_before_is_taken_as_it_is(url, section, options):
     document = yaml.safe_load(text(member))
     assert check.problems(document) == () and (document[section], document["namespace"]) == (options, "ha")
     assert configuration.with_store_host(text(member), "192.0.2.2", LAYOUT) == text(member)
-    shown = "".join(map(steps.show, plan.first_host(member, HOST._replace(spare_etcd=True), LAYOUT, "scope: prod")))
+    shown = "".join(
+        map(
+            steps.show,
+            plan.first_host(member, HOST._replace(spare_etcd=True), NEEDS._replace(etcd=False), LAYOUT, "scope: prod"),
+        )
+    )
     assert "etcd.conf" not in shown and "systemctl disable" not in shown and "enable --now pgctl-agent" in shown
 
 
@@ -146,45 +144,47 @@ def test_etcd_forgets_the_lost_members_in_one_start_also_after_an_interrupted_ru
 
 
 def test_a_server_with_data_is_adopted_with_those_who_got_in():
-    main = DebianServer("15/main", 5432, used=True, starts=True, data_dir="/var/lib/postgresql/15/main")
     hba = '# who\nlocal all postgres peer\nhost  "odd name"\tall 0.0.0.0/0 md5  # old\n'
-    member = plan.adopted(MEMBER, main, hba, {"max_connections": "500"})
+    files = (f"{MAIN.entry_dir}/postgresql.conf", f"{MAIN.entry_dir}/pg_hba.conf")
+    adoptee = Adoptee(MAIN, pg_hba=hba, parameters={"max_connections": "500"}, files=files)
+    member = plan.adopted(MEMBER, adoptee)
     document = yaml.safe_load(text(member))
     settings = document["bootstrap"]["dcs"]["postgresql"]
-    assert check.problems(document) == () and document["postgresql"]["data_dir"] == main.data_dir
+    assert check.problems(document) == () and document["postgresql"]["data_dir"] == MAIN.data_dir
     assert settings["pg_hba"][-2:] == ["local all postgres peer", 'host "odd name" all 0.0.0.0/0 md5']
     assert settings["parameters"]["max_connections"] == "500"
     assert document["postgresql"]["authentication"]["superuser"]["username"] == "pgctl"
-    found = plan.first_host(member, HOST._replace(servers=(main,)), LAYOUT, text(member))
+    found = plan.first_host(
+        member, HOST._replace(servers=(MAIN,), adoptee=adoptee, data=IN_MAIN), NEEDS, LAYOUT, text(member)
+    )
     assert [step for step in found if isinstance(step, Command) and "stop" in step.words] == []
     sql = next(step for step in found if isinstance(step, File) and step.path.endswith(".sql"))
     assert "alter role pgctl login superuser password 'secret'" in sql.text and sql.mode == 0o600
-    again = HOST._replace(servers=(main._replace(starts=False),))
-    assert plan.hold_back(again, 5432, main.data_dir) == ()
+    assert Keep(files[1], MAIN.data_dir) in found
+    assert prepare(servers=(MAIN._replace(starts=False),), data=IN_MAIN, is_configured=True, is_member=True) == ()
 
 
 def test_an_empty_server_makes_room_where_the_clusters_data_are_to_be():
-    empty = DebianServer("15/main", 5432, used=False, starts=True, data_dir="/var/lib/postgresql/15/main")
-    stop, move, _ = plan.hold_back(HOST._replace(servers=(empty,)), 5432, empty.data_dir)
-    assert stop.words[1] == "stop" and move.words[-2:] == (empty.data_dir, f"{empty.data_dir}.debian")
+    stop, move, *_ = prepare(servers=(EMPTY,), data=IN_MAIN)
+    assert stop.words[1] == "stop" and move.words[-2:] == (EMPTY.data_dir, f"{EMPTY.data_dir}.debian")
+    assert move not in prepare(servers=(EMPTY,), data=IN_MAIN, is_configured=True)
 
 
 def test_another_etcd_is_found_before_that_of_the_distribution():
-    (link,) = plan.prepare_etcd(HOST._replace(etcd="/opt/etcd/etcd"))
-    assert link.words == ("ln", "-sfn", "/opt/etcd/etcd", "/usr/local/bin/etcd")
-    assert plan.prepare_etcd(HOST._replace(etcd="/usr/local/bin/etcd")) == ()
+    keep, link = prepare(etcd="/opt/etcd/etcd")
+    assert link.words == ("ln", "-sfn", "/opt/etcd/etcd", "/usr/local/bin/etcd") and keep.path == link.words[-1]
+    assert prepare(etcd="/usr/local/bin/etcd") == ()
 
 
 def test_root_runs_only_what_needs_it():
-    empty = DebianServer("15/main", 5432, used=False, starts=True, data_dir=DATA)
-    here = HOST._replace(servers=(empty,), spare_etcd=True, etcd="/opt/etcd/etcd")
-    adopted = plan.adopted(MEMBER, empty, "", {})
+    here = HOST._replace(servers=(EMPTY,), data=IN_MAIN, spare_etcd=True, etcd="/opt/etcd/etcd", logs=Directory())
+    adopted = plan.adopted(MEMBER, Adoptee(EMPTY))
     found = (
-        *plan.first_host(MEMBER, here, LAYOUT, text()),
-        *plan.first_host(adopted, here, LAYOUT, text(adopted)),
+        *plan.first_host(MEMBER, here, NEEDS, LAYOUT, text()),
+        *plan.first_host(adopted, here._replace(adoptee=Adoptee(EMPTY)), NEEDS, LAYOUT, text(adopted)),
         *plan.reset_votes(text(), "", "192.0.2.1:2379", LAYOUT, WAIT),
         plan.STOP_ETCD,
     )
     commands = [step for step in found if isinstance(step, Command)]
-    assert {step.words[0] for step in commands if step.root} == {"systemctl", "ln", "runuser"}
-    assert {step.words[0] for step in commands if not step.root} == {"mv", "rm"}
+    assert {step.words[0] for step in commands if step.root} == {"systemctl", "ln", "install"}
+    assert {step.words[0] for step in commands if not step.root} == {"mv", "rm", f"{MAIN.bin_dir}/psql"}

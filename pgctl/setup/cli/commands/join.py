@@ -1,5 +1,7 @@
 """`pgctl join`: this host becomes a member of a cluster that `setup` has made."""
 
+from collections.abc import Sequence
+
 import click
 
 from pgctl.cli import options
@@ -9,13 +11,26 @@ from pgctl.cli.output import prompt
 from pgctl.model import memory_limits, sites
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, StoreUnreachable, UsageError
-from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, placement, plan
-from pgctl.setup.cli import first_host, hosts, proxies
-from pgctl.setup.facts import Host
+from pgctl.primitives.errors import ConfigError, PeerError, StoreUnreachable, UsageError
+from pgctl.setup import (
+    admission,
+    ca,
+    configuration,
+    contact,
+    etcd_members,
+    etcd_program,
+    host,
+    next_host,
+    obstacles,
+    placement,
+    plan,
+    survey,
+)
+from pgctl.setup.cli import first_host, hosts, outcome, proxies
+from pgctl.setup.facts import Host, Needs, Obstacle
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.placement import Placement
-from pgctl.setup.steps import Call, File
+from pgctl.setup.steps import Call, File, Step
 
 _CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
 
@@ -40,6 +55,7 @@ _CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
     help="Replay each commit so much later, such as 1h. Also sets the tags nofailover, nosync and noloadbalance.",
 )
 @hosts.etcd
+@hosts.ignore
 @hosts.yes
 @hosts.dry_run
 def join(
@@ -53,61 +69,108 @@ def join(
     tags: tuple[str, ...],
     delay: str | None,
     etcd: str | None,
+    ignored: tuple[str, ...],
     yes: bool,
     dry_run: bool,
 ) -> None:
     """Make this host a member of a cluster that `setup` has made.
 
     HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
+    It checks the host first, and changes nothing while there are obstacles: it lists them all, each with its fix.
     If a run is interrupted, the next one continues it.
     """
     placed = placement.read(site, tags, delay)
     _check_witness(placed, witness=witness)
     context.warn(*placement.misspelt_tags(placed))
-    hosts.act_as_owner()
-    shown, here, layout = next_host.read_token(token), hosts.read_host(context, etcd), hosts.LAYOUT
-    chosen = hosts.member_name(name, here)
+    shown = next_host.read_token(token)
     if not dry_run:
-        plan.check(here, etcd=witness)
+        hosts.require_root()
+    hosts.act_as_owner()
     if contact.is_loopback(member):
         raise UsageError(
             f"{member} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
         )
-    own = hosts.own_address(address, here) if address else contact.own_address(member)
-    if dry_run:
-        _print_plan(context, Newcomer(chosen, own, witness), member, placed)
-        return
+    layout = hosts.LAYOUT
     text = hosts.own_file("join another one")
-    if text is None:
-        if not yes:
-            what = "the witness " if witness else ""
-            prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Continue?", hint="Use --yes to skip the question.")
-        context.if_interrupted = _CONTINUE
-        next_host.take_files(member, shown, Newcomer(chosen, own, witness), here, layout, context.clock)
-        text = host.text_of(layout.configuration) or ""
+    here = survey.read(layout, context.clock, etcd or "")
+    own = hosts.own_address(address, here) if address else contact.own_address(member)
+    new = Newcomer(hosts.member_name(name, here), own, witness)
+    if text:
+        new = _as_configured(text, new, name, address)
+    told = (
+        admission.needs_in(text, layout)
+        if text
+        else contact.ask_needs(member, shown, layout, context.clock, witness=witness)
+    )
+    found, steps = _plan(here, told or Needs(etcd=witness), new, member, ignored)
+    if dry_run:
+        _print_plan(context, new, member, placed, (*plan.keep_foreign_files(here), *steps))
+        hosts.end_dry_run(context, found)
+        return
+    hosts.refuse(found)
+    if text is None and not yes:
+        what = "the witness " if witness else ""
+        prompt.confirm(f"This host becomes {what}{new.name}, at {own}. Continue?", hint="Use --yes to skip the question.")
+
     context.if_interrupted = _CONTINUE
-    scope, chosen = configuration.names(text)
-    if configuration.section(text, "postgresql"):
-        asked, own = own if address else None, first_host.read_member(text).address
-        if asked not in (None, own) or name not in (None, chosen):
-            raise UsageError(f"this host is {chosen} at {own} already", hint="To change that, run `pgctl leave` first.")
-    _check_witness(placed, witness=not configuration.section(text, "postgresql"))
-    context.print_message(f"{chosen} ({own}) joins {scope}")
+    if text is None:
+        text = next_host.take_files(member, shown, new, here, layout, context.clock)
+        if told is None:  # a member of an earlier release shows its configuration only to a host that it has admitted
+            found, steps = _plan(here, admission.needs_in(text, layout), new, member, ignored)
+            hosts.refuse(found, f"it has got only its certificates in {layout.directory}")
+        steps = (*steps, File(layout.configuration, text))
+    host.Worker(layout).run(steps)
+    _start(context, text, here, new, member, placed)
+
+
+def _as_configured(text: str, new: Newcomer, name: str | None, address: str | None) -> Newcomer:
+    """Returns the host as an earlier run has configured it. Raises UsageError if the options name another."""
+    _, known_name = configuration.names(text)
+    if not configuration.section(text, "postgresql"):
+        return Newcomer(known_name, new.address, witness=True)
+    known = Newcomer(known_name, first_host.read_member(text).address)
+    if (address and new.address != known.address) or name not in (None, known.name):
+        raise UsageError(
+            f"this host is {known.name} at {known.address} already", hint="To change that, run `pgctl leave` first."
+        )
+    return known
+
+
+def _plan(
+    here: Host, needs: Needs, new: Newcomer, member: str, ignored: tuple[str, ...]
+) -> tuple[list[Obstacle], tuple[Step, ...]]:
+    """Returns this host's obstacles for a cluster with these needs, and the steps that prepare it. Changes nothing."""
+    other_etcds = tuple(each for each in needs.etcd_members if each.name != new.name)
+    needs = (Needs() if new.witness else needs)._replace(address=new.address, etcd_members=other_etcds, ignored=ignored)
+    here = survey.complete(here, needs)
+    found = list(obstacles.find(here, needs, hosts.LAYOUT))
+    if needs.data_dir and not here.is_configured:
+        try:
+            contact.check_server(member, needs.port)
+        except PeerError as error:
+            found.append(Obstacle(str(error), advice=error.hint))
+    return found, tuple(plan.prepare(here, needs, hosts.LAYOUT))
+
+
+def _start(context: CommandContext, text: str, here: Host, new: Newcomer, member: str, placed: Placement) -> None:
+    """Starts etcd and the agent of a host that has the configuration `text`. Raises PgctlError."""
+    layout = hosts.LAYOUT
+    scope, _ = configuration.names(text)
+    _check_witness(placed, witness=new.witness)
+    context.print_message(f"{new.name} ({new.address}) joins {scope}")
     hosts.use_file_of_agent(context)
-    if configuration.section(text, "postgresql"):
+    if not new.witness:
         text = _write_placement(text, placed)
         _check_proxies(context)
     host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
-        plan.check(here)
-        host.Worker(layout).run(plan.prepare_etcd(here))
-        etcd_program.check(chosen, configuration.section(text, "etcd3"), context.clock)
-        members = next_host.join_etcd(chosen, own, layout, context.clock, via=member)
+        etcd_program.check(new.name, here.etcd_version or "", configuration.section(text, "etcd3"), context.clock)
+        members = next_host.join_etcd(new.name, new.address, layout, context.clock, via=member)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
-    if configuration.section(text, "postgresql"):
+    if not new.witness:
         _start_server(context, text, here, placed.delay)
     elif placed.site is not None:
-        _record_witness_site(context, chosen, placed.site)
+        _record_witness_site(context, new.name, placed.site)
 
 
 def _check_witness(placed: Placement, *, witness: bool) -> None:
@@ -137,6 +200,7 @@ def _start_server(context: CommandContext, text: str, here: Host, delay: str | N
     proxies.install(context, proxies.Wanted())  # before this server can become the primary
     host.Worker(hosts.LAYOUT).run([plan.START_AGENT])
     hosts.wait_until_up(context, name)
+    outcome.check_proxies(context, name)
     follows = "streams from the leader" if delay is None else f"follows the leader with a delay of {delay}"
     context.print_message(f"{name} {follows}. `pgctl list` shows the cluster.")
 
@@ -167,7 +231,7 @@ def _check_proxies(context: CommandContext) -> None:
         context.close()  # the hosts of etcd are about to change
 
 
-def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Placement) -> None:
+def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Placement, first: Sequence[Step]) -> None:
     """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
     layout, (name, address, witness) = hosts.LAYOUT, new
     files = (layout.ca_certificate, layout.certificate, *(() if witness else (layout.ca_key,)))
@@ -178,6 +242,7 @@ def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Pla
     hosts.print_steps(
         context,
         (
+            *first,
             ca.request_certificate(layout, name),
             *(File(path, theirs) for path in files),
             File(layout.configuration, f"(that of {member}, with the name {name} and the address {address}){own_lines}"),

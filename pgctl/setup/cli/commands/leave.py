@@ -1,7 +1,10 @@
 """`pgctl leave`: take this host out of the cluster that `setup` or `join` has put it into."""
 
 import os
+from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
 
 import click
 
@@ -11,21 +14,23 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
+from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.backup import READ_ONLY_MARK
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, etcd_members, host, leaving, plan
+from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey
 from pgctl.setup.cli import first_host, hosts, proxies
 from pgctl.setup.configuration import Member
 from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.facts import DebianServer, Host
+from pgctl.setup.facts import Server
 from pgctl.setup.proxy import services, standing
-from pgctl.setup.steps import Command, File, Step
+from pgctl.setup.steps import Call, Command, File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
+_READY_WITHIN = 60.0
 _NO_ADDRESS = " Applications then need the address and port of the server itself."
 _ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
 
@@ -38,17 +43,17 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     """Take this host out of its cluster.
 
     A primary switches over first. The host's data are set aside. The host can then `join` again, also with another name or
-    address. On the last host, the server becomes an ordinary Debian server, and keeps all its data; that of a standby
-    cluster stays stopped. If a run is interrupted, the next one continues it.
+    address. On the last host, the server becomes an ordinary service of the system, and keeps all its data; that of a
+    standby cluster stays stopped. If a run is interrupted, the next one continues it.
     """
     hosts.act_as_owner()
-    here, layout = hosts.read_host(context), hosts.LAYOUT
+    layout = hosts.LAYOUT
     text = hosts.own_file("leave it") or ""
     if not text and not os.path.exists(layout.key):
         context.print_message("This host is in no cluster.")
         return
     if not dry_run:
-        plan.check(here, etcd=False)
+        hosts.require_root()
     hosts.use_file_of_agent(context)
     member = first_host.read_member(text) if configuration.section(text, "postgresql") else None
     name, tells = configuration.names(text)[1], bool(text) and not local
@@ -57,13 +62,18 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
     steps: tuple[Step, ...] = ()
     outcome = "It has no data."
+    known = servers.read(layout.owner)
+    handed_over = _handed_over(member, known) if member and has_data else None
     if member and has_data:
-        serves_on = (tells and not others and not _is_standby_cluster(cluster)) or _debian_server(member, here) is not None
-        steps, outcome = _to_debian(member, here) if serves_on else _set_aside(context, member)
+        serves_on = (tells and not others and not _is_standby_cluster(cluster)) or handed_over is not None
+        steps, outcome = _hand_over(context, member, known, handed_over) if serves_on else _set_aside(context, member)
         if cluster and others:
             _check(context, cluster, name)
+    steps = (*leaving.release_units(servers.hold_files()), *steps)
     pgpass = configuration.section(text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
-    cleanup = leaving.remove_files(layout, str(pgpass), watchdog=here.has_watchdog)
+    cleanup = leaving.remove_files(
+        layout, str(pgpass), watchdog=host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
+    )
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
     if without_proxies := services.removal(layout):
@@ -84,7 +94,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     if cluster:
         proxies.forget(context, cluster, [name])
     host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removed))])
-    if member and _debian_server(member, here) is None and _runs(member):
+    if member and handed_over is None and _runs(member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
     if cluster and others and name in forget.known_names(cluster, [name]):
         _forget(context, name)
@@ -136,38 +146,84 @@ def _set_aside(context: CommandContext, member: Member) -> tuple[tuple[Step, ...
     return (leaving.set_aside(place, kept),), f"Its data move to {kept}: delete them when you do not need them."
 
 
-def _debian_server(member: Member, here: Host) -> DebianServer | None:
-    """Returns the entry that an interrupted run has made."""
-    return next((each for each in here.servers if each.data_dir == member.data_dir and each.starts), None)
+def _handed_over(member: Member, known: Sequence[Server]) -> Server | None:
+    """Returns the service to which an interrupted run has given the data."""
+    own = (each for each in known if each.data_dir == os.path.realpath(member.data_dir) and each.starts)
+    return next((each for each in own if each.entry or not leaving.is_agents(_settings(member))), None)
 
 
-def _to_debian(member: Member, here: Host) -> tuple[tuple[Step, ...], str]:
-    """Returns the steps that hand the last server to Debian, and a sentence about them. Raises PgctlError."""
+def _hand_over(
+    context: CommandContext, member: Member, known: Sequence[Server], server: Server | None
+) -> tuple[tuple[Step, ...], str]:
+    """Returns the steps that make the last server a service of the system, and a sentence about them. Raises PgctlError."""
     if os.path.exists(f"{member.data_dir}/standby.signal"):
         hint = "If it is to serve on, promote it with `pgctl failover`. To set its data aside: pgctl leave --local."
         raise RequestRefused("the last server is a standby", hint=hint)
     if os.path.exists(f"{os.path.realpath(member.data_dir)}.pgbackrest/{READ_ONLY_MARK}") and _archives(member):
         hint = "Run `pgctl backup disable` first, or its WAL would fill the disk."
         raise RequestRefused("the server archives to a repository that its cluster does not own", hint=hint)
-    version = host.required_text(f"{member.data_dir}/PG_VERSION").strip()
-    server, steps = _debian_server(member, here), tuple[Step, ...]()
+    steps: tuple[Step, ...] = ()
     if server is None:
-        known = {each.name: each for each in here.servers}
-        taken = {name for name, each in known.items() if each.starts or (each.used and each.data_dir != member.data_dir)}
-        free = [name for name in ("main", member.scope) if f"{version}/{name}" not in taken]
-        server = DebianServer(f"{version}/{next(iter(free), 'pgctl')}", member.port, True, True, member.data_dir)
-        if not os.path.isdir(server.bin_dir):
-            raise ConfigError(f"Debian's postgresql-{version} is not installed", hint="Install it, and run this again.")
-        settings = host.required_text(f"{member.data_dir}/postgresql.conf")
-        steps = leaving.to_debian(server, settings, hosts.LAYOUT, replaces=server.name in known)
-    return (*steps, *leaving.start(server)), (
-        f"It is the last one: its server restarts as Debian's {server.name}, with all data, settings and passwords. "
+        server = _choose_service(member, known)
+        if server.entry:
+            steps = leaving.to_debian(server, _settings(member), hosts.LAYOUT)
+        else:
+            config_dir = member.config_dir or server.data_dir
+            settings = _settings(member)
+            base = _settings(member, leaving.BASE) if leaving.is_agents(settings) else ""
+            steps = leaving.to_unit(server, config_dir, settings, base, hosts.LAYOUT)
+    answers = Call("wait until the server accepts connections", partial(_await_server, context, server))
+    service = f"Debian's {server.entry}" if server.entry else server.unit
+    return (*steps, *leaving.start(server), answers), (
+        f"It is the last one: its server restarts as {service}, with all data, settings and passwords. "
         f"Nothing renews its certificate any more, {member.data_dir}/server.crt."
     )
 
 
+def _choose_service(member: Member, known: Sequence[Server]) -> Server:
+    """Returns the unit that is made for these data, else a new entry in Debian's list, else a new unit.
+
+    Raises ConfigError.
+    """
+    data_dir = os.path.realpath(member.data_dir)
+    major = host.required_text(f"{data_dir}/PG_VERSION").strip()
+    units = [each for each in known if each.data_dir == data_dir and each.unit and not each.entry]
+    last_used = (host.text_of(f"{data_dir}/postmaster.opts") or "").partition('/postgres "')[0]
+    candidates = (last_used, member.bin_dir, *(each.bin_dir for each in units))
+    installed = survey.binaries(*candidates)
+    fitting = [path for path in (*candidates, *installed) if str(installed.get(path)) == major]
+    if not fitting:
+        install = distribution.read().install_command(f"postgresql-{major}")
+        raise ConfigError(f"PostgreSQL {major} is not installed", hint=f"{install}. Then run this again.")
+    if unit := next((each for each in units if each.bin_dir in fitting), None):
+        return unit
+    taken = {each.entry for each in known if each.starts or (each.used and each.data_dir != data_dir)}
+    name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken), "pgctl")
+    of_debian = facts.debian_server(f"{major}/{name}", member.port, data_dir)
+    if of_debian.bin_dir == fitting[0] and not member.config_dir and os.path.isdir(facts.DEBIAN):
+        return of_debian
+    return Server(data_dir, member.port, fitting[0], leaving.STANDALONE_UNIT)
+
+
+def _settings(member: Member, name: str = "postgresql.conf") -> str:
+    """Returns a configuration file of the server, whatever its encoding. Raises PgctlError."""
+    path = Path(member.config_dir or member.data_dir, name)
+    with explained(f"cannot read {path}"):
+        return path.read_text("utf-8", "surrogateescape")
+
+
+def _await_server(context: CommandContext, server: Server) -> None:
+    """Raises PgctlError unless the server becomes ready. Not every unit waits for that, or fails with its server."""
+    deadline = context.deadline(_READY_WITHIN)
+    while (host.text_of(f"{server.data_dir}/postmaster.pid") or "").split()[-1:] != ["ready"]:
+        if context.clock.now() > deadline:
+            hint = f"`journalctl -u {server.unit}` and the server's log say why. {hosts.CONTINUE}"
+            raise PgctlError(f"{server.unit} has not brought the server up", hint=hint)
+        context.clock.sleep(Seconds(0.2))
+
+
 def _archives(member: Member) -> bool:
-    return ".pgbackrest/" in host.required_text(f"{member.data_dir}/postgresql.conf")
+    return ".pgbackrest/" in _settings(member)
 
 
 def _runs(member: Member) -> bool:

@@ -52,17 +52,25 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     lost = ", ".join(known or [each for each in section["hosts"] if each != own]) or "all others"
     context.print_text(_GIVES_UP.format(name=name, lost=lost))
     answers = hosts.etcd_answers(context, {**section, "hosts": [own]})
+    copy = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
+    keep = plan.keep_etcd_data(layout, copy)
     if dry_run:
         context.print_text("\n")
         shown = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
-        hosts.print_steps(context, plan.reset_votes(shown, "(as it is)\n", own, layout, answers))
+        hosts.print_steps(context, (*keep, *plan.reset_votes(shown, "(as it is)\n", own, layout, answers)))
         return
-    plan.check(hosts.read_host(context))
+    hosts.require_root()
     if not yes:
         prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
     context.if_interrupted = (
         "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
     )
+    try:
+        host.Worker(layout).run(keep)
+    except PgctlError as error:
+        hint = f"They are unchanged, and etcd is stopped. Make room in {layout.etcd_data}, and run the same command again."
+        raise PgctlError("etcd's data could not be copied", detail=str(error), hint=hint) from error
+    context.print_message(f"etcd's data as they were are kept in {copy}.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
     context.print_message(f"etcd: {tolerance((EtcdStatus(name, own),))}")
     if configuration.section(text, "postgresql"):

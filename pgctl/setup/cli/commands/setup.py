@@ -15,15 +15,17 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.setup import configuration, defaults, host, placement, plan
-from pgctl.setup.cli import applications, first_host, hosts, proxies
+from pgctl.primitives.errors import ConfigError, ServerError
+from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
+from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
+from pgctl.setup.facts import Obstacle
 from pgctl.setup.steps import Call
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
 _ORIGINS = features.load_origins()
-_DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
+_DATA = distribution.read().data_dir
 
 
 def _origin_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -64,6 +66,7 @@ def _origin_options(command: Callable[..., None]) -> Callable[..., None]:
 )
 @_origin_options
 @hosts.etcd
+@hosts.ignore
 @hosts.yes
 @hosts.dry_run
 def setup(
@@ -73,11 +76,14 @@ def setup(
     networks: tuple[str, ...],
     fast_failover: bool | None,
     etcd: str | None,
+    ignored: tuple[str, ...],
     yes: bool,
     dry_run: bool,
     **wanted: Any,
 ) -> None:
     """Make this host the first one of a cluster.
+
+    It checks the host first, and changes nothing while there are obstacles: it lists them all, each with its fix.
 
     The host gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the
     next hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
@@ -87,36 +93,49 @@ def setup(
     front = proxies.take(wanted)
     origins = [each.take(context, wanted) for each in _ORIGINS]  # each removes its own options
     origin: Origin = next(filter(None, origins))
-    hosts.act_as_owner()
-    here = hosts.read_host(context, etcd)
-    if not dry_run:
-        plan.check(here, etcd=False)
     networks = applications.check(database, networks)
-    text = hosts.own_file("make a new one")
     if not dry_run:
-        proxies.check(front, new_cluster=text is None)
+        hosts.require_root()
+    hosts.act_as_owner()
+    text = hosts.own_file("make a new one")
     if text and (wanted["version"] or wanted["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
-    agent_may_run = text is not None
-    origin.choose(wanted, text)
-    origin.check_proxies(front, new_cluster=text is None)
+    ask = not (yes or dry_run)
+
+    here = survey.read(hosts.LAYOUT, context.clock, etcd or "")
+    all_proxies, of_origin = _ask_origin(origin, wanted, front, text)
+    member, here, needs = (
+        first_host.resume(here, text) if text else first_host.choose(here, first_host.Wanted(**wanted), ask=ask)
+    )
+    proxy = proxies.needed(context, all_proxies, is_member=here.is_member)
+    needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=ignored)
+    here = survey.complete(here, needs)
+    found = [*of_origin, *obstacles.find(here, needs, hosts.LAYOUT)]
+    if member.store is not None and not (text or dry_run):
+        found += first_host.obstacles_in_store(context, member.store)
+    if of_origin or not dry_run:
+        hosts.refuse(found)
+
     if text:
-        member = first_host.read_member(text)
         text = configuration.without_secrets(text) if dry_run else text
     else:
-        ask = not (yes or dry_run)
-        member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, read_only=dry_run)
+        if ask:
+            first_host.confirm(member, adopts=needs.adopts)
+        if not dry_run:
+            host.Worker(hosts.LAYOUT).run(plan.keep_foreign_files(here))  # the origin may write certificates
         member = origin.member(member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks)))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
     text = origin.configure(member, placement.write(text, placed))
-    steps = origin.steps(plan.first_host(member, here, hosts.LAYOUT, text), shown=dry_run)
-    if site is not None and agent_may_run:
+    steps = origin.steps(plan.first_host(member, here, needs, hosts.LAYOUT, text), shown=dry_run)
+    if site is not None and here.is_configured:
         steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
-        hosts.print_steps(context, (*steps, *proxies.planned(front, text), *_fast_failover(context, fast_failover)))
+        later = (*proxies.planned(front, text), *_fast_failover(context, fast_failover))
+        hosts.print_steps(context, (*plan.keep_foreign_files(here), *steps, *later))
+        hosts.end_dry_run(context, found)
         return
-    plan.check(here, etcd=member.store is None)
+
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
     context.if_interrupted = hosts.CONTINUE
     host.Worker(hosts.LAYOUT).run(steps)
@@ -130,17 +149,32 @@ def setup(
     hosts.act_as_owner(keep_root=False)
     cluster = context.read_cluster(journal=False)
     own = cluster.member(member.name)
+    if cluster.leader_name == member.name and cluster.settings.standby_cluster is None:
+        outcome.check_primary(context, member)
     if own is not None and own.pending_restart:
         context.print_message(
             "\nThe server was not interrupted. Before applications and other hosts reach it in the cluster, restart it:\n\n"
             f"    pgctl restart {member.scope} {member.name} --pending"
         )
+    elif all_proxies.given:
+        outcome.check_proxies(context, member.name)
     applications.admit(context, cluster, database, networks)
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
         _print_connection_string(context, cluster, database, password)
     if len(health.with_silent(cluster)) <= _MORE_HOSTS:
         _invite_next_hosts(context, cluster, has_site=site is not None)
+
+
+def _ask_origin(
+    origin: Origin, wanted: dict[str, Any], front: proxies.Wanted, text: str | None
+) -> tuple[proxies.Wanted, list[Obstacle]]:
+    """Lets the origin adapt the options. Returns all proxies that the cluster is to have, and the origin's obstacles."""
+    try:
+        origin.choose(wanted, text)
+    except (ConfigError, ServerError) as error:
+        return front, [Obstacle(str(error), advice=error.hint)]
+    return origin.proxies(front), []
 
 
 def _print_connection_string(context: CommandContext, cluster: Cluster, database: str, password: str | None) -> None:

@@ -142,6 +142,8 @@ def test_a_machines_own_identity_needs_no_key(location, more, expected, too_old)
             made.require_program(too_old)
     else:
         made.require_program("2.45")
+        with pytest.raises(ServerError, match=r"pgBackRest 2\.37 does not know"):
+            made.require_program("2.37")
 
 
 PRIVATE_KEY = "-----BEGIN EC PRIVATE KEY-----\r\nAAAA\r\n-----END EC PRIVATE KEY-----"

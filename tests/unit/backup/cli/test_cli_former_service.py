@@ -32,7 +32,7 @@ def restore(tmp_path, monkeypatch):
     """Calls the methods as `setup` does. Returns the agent's file, the CA's key, the cluster's settings, and the report."""
     layout = Layout(str(tmp_path), owner=getpass.getuser())
     monkeypatch.setattr(hosts, "LAYOUT", layout)
-    monkeypatch.setattr(proxies, "check", lambda wanted, new_cluster: None)
+    monkeypatch.setattr(proxies, "check", lambda wanted: None)
     (tmp_path / "former-patroni.dynamic.json").write_text(json.dumps(SETTINGS | {"ttl": 25}))
 
     def run(*, stored=True, copy=False, wanted=None):
@@ -41,7 +41,7 @@ def restore(tmp_path, monkeypatch):
         write.return_value = Mock(spec=Applied)
         sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p") if stored else ""
         former = FormerService(context, sealed, "p", {}, copy=copy)
-        former.check_proxies(wanted or Wanted(), new_cluster=True)
+        former.proxies(wanted or Wanted())
         member = configuration.Member("prod", "db1", "192.0.2.1", 5432, "/d", "/b")
         text = former.configure(configuration.agent_file(member, layout, lambda: "fresh"))
         host.Worker(layout).run(former.steps(ca.create(layout), shown=False))
@@ -79,7 +79,7 @@ def test_the_repository_of_an_earlier_release_gives_the_settings_of_its_backup(r
 
 def test_proxies_that_cannot_run_stop_the_command_only_before_it_has_changed_anything(restore, monkeypatch):
     monkeypatch.setattr(proxies, "check", Mock(side_effect=ConfigError("this host lacks haproxy")))
-    with pytest.raises(ConfigError, match="proxies cannot be restored"):
-        restore()
+    sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p")
+    assert FormerService(Mock(), sealed, "p", {}, copy=False).proxies(Wanted()) == Wanted(True, "192.0.2.50", True)
     *_, settings, report = restore(stored=False)
     assert "proxy" not in settings and "- the settings proxy" in report

@@ -1,0 +1,80 @@
+"""Tries what `setup` and `join` have made, so that their exit status 0 means that it was seen to work."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from pgctl.cli import session
+from pgctl.cli.context import CommandContext
+from pgctl.config import build, load
+from pgctl.config.reader import Reader
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Seconds, show_list
+from pgctl.setup.cli import hosts, proxy_faults, proxy_members
+from pgctl.setup.configuration import Member
+
+_WORKS_WITHIN = 30.0
+_ADDRESS_SETTLES = 5.0
+"""Seconds within which a keepalived that hears no other has taken the virtual address."""
+_POLL_INTERVAL = Seconds(0.5)
+_FIREWALLS = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
+
+
+def check_primary(context: CommandContext, member: Member) -> None:
+    """Raises PgctlError unless the agent's superuser gets into this host's server, which is a primary."""
+
+    def attempt() -> None:
+        login = session.agent_login(context, "postgres")
+        failure = "it is in recovery"
+        for address in (member.address, "localhost"):  # until its restart, an adopted server listens where it did
+            try:
+                with session.Session.own(address, member.port, login, "postgres") as opened:
+                    if not opened.run("select pg_is_in_recovery()", _WORKS_WITHIN).rows[0][0]:
+                        return
+            except session.SqlError as error:
+                failure = error.message
+        hint = f"`pgctl doctor` says more. {hosts.CONTINUE}"
+        raise PgctlError("the server runs, but its agent cannot use it", detail=failure, hint=hint)
+
+    _await(context, attempt)
+
+
+def check_proxies(context: CommandContext, name: str) -> None:
+    """Raises PgctlError unless the cluster's proxies, if it has any, lead a client on this host to the primary."""
+    proxy = context.read_cluster(journal=False).settings.proxy
+    if proxy is None or name not in proxy.hosts:
+        return
+    postgres = build.postgres(Reader(load.ctl_document(hosts.LAYOUT.configuration)[0]), "")
+
+    def attempt() -> None:
+        if proxy.virtual_address and len(proxy.hosts) > 1:
+            _check_one_holder(context, proxy)
+        for fault in proxy_faults.of_connections(postgres, context.read_cluster(journal=False), name):
+            hint = f"To see why: {fault.remedy}. {_FIREWALLS}"
+            raise PgctlError(f"the proxies are set up, but {fault.problem}", detail=fault.evidence, hint=hint)
+
+    context.print_status("trying the proxies")
+    _await(context, attempt)
+
+
+def _check_one_holder(context: CommandContext, proxy: Proxy) -> None:
+    cluster = context.read_cluster(journal=False)
+    settled = context.clock.now() + _ADDRESS_SETTLES
+    while context.clock.now() < settled:
+        context.clock.sleep(_POLL_INTERVAL)
+        if len(holders := proxy_members.holders(context, cluster, proxy)) > 1:
+            raise PgctlError(
+                f"the proxies are set up, but {show_list(holders)} hold {proxy.virtual_address} at once",
+                hint=f"Let VRRP (IP protocol 112, by multicast) pass between the hosts. {_FIREWALLS} If the network drops "
+                "it, use `pgctl setup --no-virtual-address` and a load balancer.",
+            )
+
+
+def _await(context: CommandContext, attempt: Callable[[], None]) -> None:
+    """Repeats the attempt until it succeeds, because the programs have only just started. Raises its last error."""
+    deadline = context.deadline(_WORKS_WITHIN)
+    while context.clock.now() < deadline:
+        with suppress(PgctlError):
+            return attempt()
+        context.clock.sleep(_POLL_INTERVAL)
+    return attempt()

@@ -1,0 +1,314 @@
+"""Finds all that keeps a host from becoming a member, each with the command that removes it on this system. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from shlex import quote
+
+from pgctl.config.distribution import Family, System
+from pgctl.config.layout import Layout
+from pgctl.model import memory_limits
+from pgctl.model.backup import is_older
+from pgctl.model.values import etcd_status
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.units import show_bytes, show_list
+from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
+from pgctl.setup.facts import Adoptee, Directory, Host, Needs, Obstacle, ProxyHost, Server
+from pgctl.setup.steps import RETIRED
+
+OLDEST = {"postgresql": "13", "etcd": "3.4", "haproxy": "2.6", "pgbouncer": "1.18"}
+"""The oldest versions of docs/reference/versions.md."""
+IGNORABLE = ("firewall", "selinux", "memory")
+"""The checks that cannot see every way in which an administrator may have provided for pgctl."""
+_OLDEST_UBUNTU = "24.04"
+_SPACE_FOR_ETCD = 200 * 1024**2
+"""Bytes. etcd allocates 128 MB for its log at once."""
+_OTHER_ETCD = "Or name another etcd with --etcd PATH."
+
+
+def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    """Yields every obstacle. A host that is a member already is judged only by what is to be added."""
+    yield from host.installation_obstacles
+    if not host.is_member:
+        yield from _of_system(host)
+    yield from _of_binaries(host, needs)
+    if needs.etcd and not host.is_member:
+        yield from _of_etcd(host, needs, layout)
+    if needs.data_dir and not host.is_member:
+        yield from _of_adoption(host, needs) if needs.adopts else _of_data(host, needs, layout)
+        yield from _of_other_servers(host, needs)
+        yield from _of_settings(host, needs, layout)
+    if not host.is_configured:
+        of_servers = {needs.port} & {server.port for server in host.servers if server.runs}
+        yield from (_port_taken(port) for port in host.taken_ports if port not in of_servers)
+    if needs.proxy is not None:
+        found = [*of_proxies(host.proxies, needs.proxy, host.system)]
+        found += [address_taken(needs.proxy.virtual_address)] if host.virtual_address_answers else []
+        yield from (each._replace(advice=f"{each.advice} {needs.proxy_advice}".strip()) for each in found)
+    if "firewall" not in needs.ignored:
+        yield from _of_firewalls(host, needs)
+    if "selinux" not in needs.ignored:
+        yield from _of_selinux(host, needs)
+
+
+def listeners(needs: Needs) -> dict[int, str]:
+    """Returns the ports of the member, without those of proxies, each with its address; an empty one stands for all."""
+    of_etcd = dict.fromkeys((CLIENT_PORT, PEER_PORT), needs.address) if needs.etcd else {}
+    return of_etcd | (dict.fromkeys((REST_PORT, needs.port), "") if needs.data_dir else {})
+
+
+def in_the_way(host: Host, needs: Needs) -> Iterator[Server]:
+    """Yields the servers that name the member's data directory, or that have its port now or after a reboot."""
+    for server in host.servers:
+        if server.data_dir == host.data.path or (server.port == needs.port and (server.runs or server.starts)):
+            yield server
+
+
+def _of_system(host: Host) -> Iterator[Obstacle]:
+    if host.system.name == "ubuntu" and is_older(host.system.version, _OLDEST_UBUNTU):
+        yield Obstacle(
+            f"Ubuntu {host.system.version} is not supported: its Python, etcd, proxies and pgBackRest are too old",
+            "do-release-upgrade",
+            f"pgctl needs Ubuntu {_OLDEST_UBUNTU} or later.",
+        )
+    if not host.has_systemd:
+        yield Obstacle("systemd does not run on this host", advice="Set such a host up by hand: docs/how-to/own-dcs.md.")
+
+
+def _of_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    install = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
+    installed = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
+    needs_binaries = bool(needs.data_dir) and not host.is_member and not (needs.adopts and host.adoptee is None)
+    if not host.has_owner or (needs_binaries and not host.binaries):
+        advice = "" if needs.data_dir else "A witness runs no server, but its etcd runs as the user postgres."
+        yield Obstacle("this host lacks postgres", install, advice)
+    elif not needs_binaries:
+        return
+    elif needs.major and needs.major not in host.binaries.values():
+        advice = (
+            "Other versions than the system's own are on apt.postgresql.org." if host.system.family is Family.DEBIAN else ""
+        )
+        yield Obstacle(
+            f"PostgreSQL {needs.major} is not installed: this host has {installed}", install, advice, needs.is_first
+        )
+    elif needs.bin_dir and needs.bin_dir not in host.binaries:
+        yield Obstacle(
+            f"the cluster runs PostgreSQL from {needs.bin_dir}, where this host has no server that postgres can run",
+            advice="Install it in that place: all hosts of a cluster need the same kind of packages.",
+        )
+    elif needs.bin_dir:
+        yield from _of_versions({"postgresql": str(host.binaries[needs.bin_dir])}, host.system)
+
+
+def _of_versions(versions: Mapping[str, str | None], system: System, advice: str = "") -> Iterator[Obstacle]:
+    """Yields the programs that are missing, broken or too old. They are named as Debian's packages are."""
+    names = {package: package.removesuffix("-server") for package in versions}
+    if missing := [package for package, version in versions.items() if version is None]:
+        yield Obstacle(
+            f"this host lacks {', '.join(names[each] for each in missing)}", system.install_command(*missing), advice
+        )
+    for package, version in versions.items():
+        name = names[package]
+        if version is None or name not in OLDEST:
+            continue
+        if not version:
+            yield Obstacle(f"the user postgres cannot run {name}", system.install_command(package), advice)
+        elif is_older(version, OLDEST[name]):
+            yield Obstacle(
+                f"{name} {version} is too old: pgctl needs {OLDEST[name]} or later",
+                system.install_command(package),
+                f"If that brings no later version, take one from the program's makers. {advice}".strip(),
+            )
+
+
+def _of_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    unusable = list(_of_versions({"etcd-server": host.etcd_version}, host.system, _OTHER_ETCD))
+    yield from unusable
+    if not unusable and (conflict := etcd_conflict("this host", host.etcd_version or "", needs.etcd_members)):
+        yield Obstacle(conflict, advice=f"Install the version of the other hosts. {_OTHER_ETCD}")
+    if host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
+        yield Obstacle(
+            f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
+            advice=f"Free disk space for {layout.etcd_data}.",
+        )
+    if host.etcd_space is None and not host.is_configured:
+        yield Obstacle(
+            f"{layout.etcd_data} has the data of an earlier cluster's etcd",
+            f"systemctl stop pgctl-etcd; {_set_aside(layout.etcd_data)}",
+        )
+
+
+def etcd_conflict(name: str, installed: str, members: Sequence[EtcdStatus]) -> str | None:
+    """Says why the version of etcd that is installed on `name` can run with none of these members; else None."""
+    known = [member for member in members if member.version and member.name != name]
+    conflicts = [
+        etcd_status.host_report((member, EtcdStatus(name, "", version=member.version)), name, installed).problem
+        for member in known
+    ]
+    return conflicts[0] if conflicts and all(conflicts) else None
+
+
+def _of_data(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    data = host.data
+    servers = [server for server in host.servers if server.data_dir == data.path]
+    if data.is_empty:
+        yield from _of_directory(data, layout, " For backups it must be able to write beside it too.")
+    is_debians_spare = any(server.entry and not server.used for server in servers)
+    is_clusters = bool(data.identifier) and data.identifier == needs.identifier and not any(each.runs for each in servers)
+    if data.is_empty or host.is_configured or is_debians_spare or is_clusters:
+        return
+    advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
+    if needs.is_first:
+        advice.append("Or name another directory with --data-dir.")
+    if needs.is_first and data.has_server:
+        start = "" if any(server.runs for server in servers) else "start it and "
+        advice.append(f"To make that server the first member instead, {start}run `pgctl setup --adopt`.")
+    commands = [*map(_turn_off, servers), "" if data.is_mount else _set_aside(data.path)]
+    content = "the data of an existing server" if data.has_server else "files"
+    yield Obstacle(f"the data directory {data.path} holds {content}", " && ".join(filter(None, commands)), " ".join(advice))
+
+
+def _of_directory(directory: Directory, layout: Layout, more: str = "") -> Iterator[Obstacle]:
+    if not directory.is_usable:
+        yield Obstacle(
+            f"the user {layout.owner} cannot {'write in' if directory.exists else 'create'} {directory.path}",
+            f"install -d -o {layout.owner} -g {layout.owner} -m 700 {quote(directory.path)}",
+            f"That user must also be able to enter the directories above it.{more}",
+        )
+
+
+def _of_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    if needs.adopts and host.adoptee is None:
+        return  # one of them is probably the server that was meant
+    for server in in_the_way(host, needs):
+        if server.used and server.data_dir != host.data.path:
+            has_port = f"has port {server.port}" if server.runs else f"takes port {server.port} at the next boot"
+            instead = (
+                f" To make it the first member instead, {'' if server.runs else 'start it and '}run `pgctl setup --adopt`."
+                " With --port it stays as it is, and the new server gets another port."
+            )
+            advice = "That turns it off, and keeps its data." + (instead if needs.is_first and not needs.adopts else "")
+            yield Obstacle(f"the server {server.name} {has_port}, and has databases of its own", _turn_off(server), advice)
+
+
+def _turn_off(server: Server) -> str:
+    """Returns the command after which a server neither runs nor starts at boot; empty if that is so already."""
+    if not server.runs and not server.starts:
+        return ""
+    if server.entry:
+        return f"systemctl stop {quote(server.unit)} && echo manual >{quote(server.start_file)}"
+    if server.unit:
+        return f"systemctl disable --now {quote(server.unit)}"
+    return f"runuser -u postgres -- {quote(f'{server.bin_dir}/pg_ctl')} stop -D {quote(server.data_dir)}"
+
+
+def _set_aside(directory: str) -> str:
+    return f"mv -T {quote(directory)} {quote(directory + RETIRED)}"
+
+
+def _of_adoption(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    if host.adoptee is not None:
+        yield from _of_adoptee(host.adoptee)
+        return
+    stopped = next((each for each in host.servers if each.port == needs.port and each.used), None)
+    if stopped is not None:
+        yield Obstacle(f"the server {stopped.name} must run to be adopted", f"systemctl start {quote(stopped.unit)}")
+        return
+    others = "".join(f" The server {each.name} has port {each.port}." for each in host.servers if each.runs)
+    problem = f"no server of the user postgres runs on port {needs.port}"
+    yield Obstacle(problem, advice=f"Start it, or name its port with --port.{others}", is_usage=True)
+
+
+def _of_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
+    server = adoptee.server
+    subject = f"the server {server.name}"
+    if server.supervisor:
+        yield Obstacle(
+            f"{subject} was started by another program, in {server.supervisor}",
+            advice="Two programs must not control one server. Take it out of that one's care, and start it with pg_ctl. "
+            "For Patroni, see docs/guide/from-patroni.md.",
+        )
+    if adoptee.error:
+        yield Obstacle(
+            f"{subject} cannot be asked for its settings: {adoptee.error}",
+            advice='The user postgres must get in as a superuser. Begin its pg_hba.conf with "local all postgres peer", '
+            "and reload it.",
+        )
+        return
+    if adoptee.is_standby:
+        advice = "Adopt its primary, or follow that one with `pgctl setup --standby-of`."
+        yield Obstacle(f"{subject} is a standby, and the new cluster would promote it", advice=advice)
+    if not adoptee.listens:
+        yield Obstacle(f"{subject} accepts no TCP connections", advice="Set listen_addresses to localhost, and restart it.")
+    if not adoptee.files[0].endswith("/postgresql.conf"):
+        advice = "Rename that file to postgresql.conf, and restart the server with it."
+        yield Obstacle(f"{subject} is configured by {adoptee.files[0]}", advice=advice)
+    for directory in adoptee.read_only:
+        yield Obstacle(
+            f"the agent could not write the configuration of {subject} in {directory}",
+            f"chown postgres {quote(directory)}",
+            "If other programs have files there too, move the server's into its data directory instead.",
+        )
+
+
+def _of_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    if host.server_logs.exists or host.server_logs.path != host.logs.path:  # the plan creates the default one
+        yield from _of_directory(host.server_logs, layout)
+    if not needs.is_first and "memory" not in needs.ignored:
+        for parameter in memory_limits.too_large(needs.parameters, host.memory):
+            yield Obstacle(
+                f"the cluster has {parameter}",
+                advice="Lower it by `pgctl edit-config` on a member. To lower it for this host alone, add --ignore memory: "
+                f"the join then stops when it has written {layout.configuration}, for you to set it there.",
+            )
+
+
+def _port_taken(port: int) -> Obstacle:
+    return Obstacle(
+        f"another program has port {port}", f"ss -ltnp 'sport = :{port}'", "That shows which: stop it, or move it."
+    )
+
+
+def of_proxies(found: ProxyHost, proxy: Proxy, system: System) -> Iterator[Obstacle]:
+    """Yields what a host lacks for these proxies: a package, a port or the network."""
+    yield from _of_versions(found.versions, system)
+    yield from map(_port_taken, found.taken_ports)
+    if not found.has_network:
+        yield Obstacle(
+            f"{proxy.virtual_address} is not a host's address in a network of this host",
+            advice="A virtual address is a free one in a layer-2 network that all hosts share. Without such a network use "
+            "--proxy alone, behind a load balancer.",
+        )
+
+
+def address_taken(address: str) -> Obstacle:
+    return Obstacle(f"a host has the address {address} already", advice="Name a free one, which no DHCP hands out.")
+
+
+def _of_firewalls(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    ports = [] if host.is_member else list(listeners(needs))
+    if needs.proxy is not None:
+        ports += host.proxies.ports
+    for firewall in host.firewalls:
+        closed = firewall.closed(ports)
+        virtual_address = needs.proxy.virtual_address if needs.proxy and not firewall.passes_vrrp else ""
+        blocked = [*(f"{port}/tcp" for port in closed), *(["VRRP"] if virtual_address else [])]
+        if blocked:
+            blocks = f"cannot be read ({firewall.error}), and may block" if firewall.error else "blocks"
+            yield Obstacle(
+                f"the firewall {firewall.name} {blocks} {show_list(blocked)}",
+                firewall.command(closed, virtual_address),
+                "Every host of the cluster needs that. It admits all addresses, and rules for your own networks do as well. "
+                "If other rules admit this traffic, add --ignore firewall.",
+            )
+
+
+def _of_selinux(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    """A new member is judged also without proxies: another host can turn them on later, and cannot check this."""
+    gets_proxies = needs.proxy is not None or (bool(needs.data_dir) and not host.is_member)
+    if host.confined and gets_proxies:
+        yield Obstacle(
+            "SELinux is in enforcing mode, and its policy would stop pgctl's HAProxy and keepalived",
+            " && ".join(f"semanage permissive -a {domain}" for domain in host.confined),
+            "That exempts only these programs; semanage is in the package policycoreutils-python-utils. If the cluster is "
+            "to have no proxies, or you have a policy of your own, add --ignore selinux. pgctl is untested under SELinux.",
+        )
