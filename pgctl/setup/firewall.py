@@ -1,6 +1,6 @@
 """Reads what firewalld or ufw lets in, and words the commands that open more. It never changes a firewall.
 
-A port counts as open if a rule admits it from anywhere, because the addresses of later hosts and of clients are not known.
+A port counts as open if a rule admits it from any source, because the addresses of later hosts and of clients are not known.
 """
 
 import re
@@ -87,13 +87,14 @@ def read_ufw(ask: Ask, device: str) -> Firewall | None:
         if interface not in ("", device):
             continue
         last, _, protocol = re.sub(r"/\d+", "", place.split()[-1]).partition("/")
+        protocol = protocol or re.sub(r"/\d+", "", source).partition("/")[2]
         names_ports = "::" not in last and re.fullmatch(r"[\d,:]+", last) is not None
         is_multicast = last.startswith(("224.", "ff0"))
         numbers = last.split(",") if names_ports else [] if is_multicast else ["1:65535"]
         named = list(_tcp_ranges(f"{each}/{protocol or 'tcp'}" for each in numbers))
         if action in ("ALLOW", "LIMIT"):
             ports += named
-            passes_vrrp |= not names_ports and protocol in ("", "vrrp") and (is_multicast or last == "Anywhere")
+            passes_vrrp |= not names_ports and protocol in ("", "vrrp") and last in (*_VRRP_GROUPS, "224.0.0.0", "Anywhere")
         elif source.startswith("Anywhere"):
             for denied in named:
                 ports = [part for each in ports for part in _without(each, denied) if part]

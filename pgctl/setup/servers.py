@@ -134,12 +134,13 @@ def of_unit(unit: Unit) -> Server | None:
 
 
 def _variables(unit: Unit) -> dict[str, str]:
-    assignments: list[str] = []
-    with suppress(ValueError, PgctlError):
-        assignments += shlex.split(unit.get("Environment", ""))
+    variables: dict[str, str] = {}
+    with suppress(ValueError, OSError):
+        variables.update(each.partition("=")[::2] for each in shlex.split(unit.get("Environment", "")))
         if path := unit.get("EnvironmentFiles", "").rpartition(" (")[0]:
-            assignments += shlex.split(host.text_of(path) or "", comments=True)
-    return dict(each.split("=", 1) for each in assignments if "=" in each)
+            text = Path(path).read_text("utf-8", "surrogateescape")
+            variables.update(re.findall(r"""(?m)^\s*(\w+)=["']?(.*?)["']?[ \t]*$""", text))
+    return variables
 
 
 def _of_debian(path: Path) -> Server:
