@@ -21,9 +21,9 @@ from pgctl.model.member import PendingParameter
 from pgctl.model.server import ControlData, Phase
 from pgctl.model.server_config import Replacement, SlotPlan, StopMode, WantedSlot
 from pgctl.postgresql.config import settings_copy
+from pgctl.postgresql.messages import tail
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.process import server_log
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.version import DECODING_ON_DEMAND
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines
@@ -140,10 +140,10 @@ def test_the_log_in_the_data_directory_stays_within_its_bound(alpha):
     """The server goes on writing to it, and what it said last can still be read."""
     log = Path(alpha.section.data_dir) / "log" / "server.log"
     with log.open("a") as file:
-        file.writelines(f"line {number:59}\n" for number in range(server_log.LARGEST // 64))
-    alpha.look()
+        file.writelines(f"line {number:59}\n" for number in range(tail.LARGEST // 64))
+    tail.Tail().read_and_bound(alpha.server.instance)
     assert log.stat().st_size < 65536
-    assert log.with_name("server.log.old").stat().st_size <= server_log.LARGEST + 65536
+    assert log.with_name("server.log.old").stat().st_size <= tail.LARGEST + 65536
     alpha.sql("DO $$ BEGIN RAISE LOG 'still here'; END $$")
     assert log.read_bytes().count(b"still here") >= 1 and b"\0" not in log.read_bytes()
 

@@ -9,20 +9,17 @@ from pgctl.model import quotes
 from pgctl.model.diagnosis import Page
 from pgctl.model.quotes import Quote, Subject
 from pgctl.model.server import Phase
-from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.messages import complaints, entries, language
+from pgctl.postgresql.messages import complaints
 from pgctl.postgresql.messages.complaints import Tally
-from pgctl.postgresql.messages.entries import Parser
 from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.server import Server
-from pgctl.primitives.errors import ServerError
 
 CRASHES_COUNT_FOR = 300.0
 """Seconds after which a crash is forgotten, unless there has been another one."""
 _SLACK = 10.0
 """Seconds beyond `loop_wait` by which a message may come before the view that shows its trouble."""
-_SETTINGS_GOOD_FOR = 60.0
+_CONFIRMED_WITHIN = 60.0
 _MOST_SUSPECTS = 10
 
 
@@ -38,24 +35,25 @@ class LogWatch:
         """The pages that the server has complained of, until they are taken."""
         self._has_own_log = False
         """False until the files have been read once with the present data directory. What they hold then is old."""
-        self._parser: Parser | None = None
-        self._parser_made_at = 0.0
+        self._read_at = 0.0
+        self._unconfirmed: list[tuple[Quote, float]] = []
+        """The messages of crashes for which there is no other evidence yet, each with a time before it was logged."""
 
     def poll(self, view: View) -> tuple[Quote, ...]:
         """Reads what is new in the log, and returns the messages that explain the member's present troubles."""
-        instance, server = self._server.instance, view.server
+        instance = self._server.configured()
+        server = view.server
         now = instance.clock.wall()
         troubles = {
             Subject.SERVER: server.phase is not Phase.PRIMARY and server.replication_state != "streaming",
             Subject.ARCHIVE: bool(server.archive_failure),
         }
-        if any(troubles.values()) or not self._has_own_log:  # the format of the log may have changed with the trouble
-            self._parser = None
         if view.running is not None and view.running.owns is Owns.DATA:  # a clone or a rewind brings another server's log
             self._has_own_log = False
             self._tally = Tally()
         else:
             self._read_log(instance, now)
+            self._confirm_crashes(instance, server.phase, now)
         for subject, is_troubled in troubles.items():
             if not is_troubled:
                 self._tally.forget(subject, before=now - view.settings.loop_wait - _SLACK)
@@ -70,27 +68,31 @@ class LogWatch:
         return pages
 
     def _read_log(self, instance: Instance, now: float) -> None:
-        text = self._tail.read(instance)
-        if any(text):
-            with suppress(ServerError):  # the cycles report a data directory that cannot be read
-                parser = self._current_parser(now)
-                logged = text.entries(parser)
-                for quote in complaints.pick(logged, parser.language, passwords(instance)):
-                    if self._has_own_log or quote.subject != Subject.CRASH:
-                        self._tally.add(quote, now)
-                pages = (*self.suspect_pages, *complaints.suspect_pages(logged, parser.language))
-                self.suspect_pages = list(dict.fromkeys(pages))[:_MOST_SUSPECTS]
+        logged = self._tail.read_and_bound(instance)
+        for quote in complaints.pick(logged, passwords(instance)):
+            if quote.subject != Subject.CRASH:
+                self._tally.add(quote, now)
+            elif self._has_own_log:
+                self._unconfirmed.append((quote, self._read_at))
+        pages = (*self.suspect_pages, *complaints.suspect_pages(logged))
+        self.suspect_pages = list(dict.fromkeys(pages))[:_MOST_SUSPECTS]
         self._has_own_log = True
+        self._read_at = now
 
-    def _current_parser(self, now: float) -> Parser:
-        """Raises ServerError."""
-        if self._parser is None or abs(now - self._parser_made_at) > _SETTINGS_GOOD_FOR:
-            instance = self._server.configured()
-            parameters = config_files.read_parameters(instance)
-            spoken = language.of_server(instance, str(parameters.get("lc_messages", "")))
-            self._parser = Parser(str(parameters.get("log_line_prefix", entries.DEFAULT_PREFIX)), spoken)
-            self._parser_made_at = now
-        return self._parser
+    def _confirm_crashes(self, instance: Instance, phase: Phase, now: float) -> None:
+        """Counts a crash only if the server is down or has started again, because a client can forge any line of stderr.
+
+        After a crash the postmaster writes its new shared memory and its status to postmaster.pid.
+        """
+        started_at = now
+        if self._unconfirmed and phase in (Phase.PRIMARY, Phase.STANDBY):
+            with suppress(OSError):
+                started_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
+        for quote, since in self._unconfirmed:
+            if since <= started_at:
+                self._tally.add(quote, now)
+        oldest = max(started_at, now - _CONFIRMED_WITHIN)
+        self._unconfirmed = [(quote, since) for quote, since in self._unconfirmed if since > oldest]
 
     def _of_job(self, retries: Retries, instance: Instance, now: float) -> tuple[Quote, ...]:
         known = self._job

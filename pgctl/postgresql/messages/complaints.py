@@ -8,13 +8,17 @@ it is about WAL and replication or is the last word of a process whose end the p
 import re
 from collections.abc import Iterator, Sequence
 
-from pgctl.model import quotes
 from pgctl.model.diagnosis import Page
 from pgctl.model.quotes import Quote, Subject
 from pgctl.postgresql import data_check
-from pgctl.postgresql.messages.entries import Entry
-from pgctl.postgresql.messages.language import Language
+from pgctl.postgresql.messages.entries import OUTPUT, Entry
+from pgctl.primitives import quoting
 
+KEYWORDS = (
+    "FATAL", "PANIC", "(PID ", "archive command failed", "invalid page in block", "checksum verification failed in file",
+    "forked off current", "resource manager data", "data for replication origin",
+)  # fmt: skip
+"""Records with these words are found however fast the log grows. Each costs a search through all of it."""
 _OWN_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
 _LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
 
@@ -32,6 +36,10 @@ _ROUTINE = (
     r"|recovery has already ended"
 )
 """What a sound server logs at the end of its WAL, and while it starts, stops or is promoted."""
+_OF_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
+"""What a message has that explains the FATAL of a start. A statement comes only after a colon."""
+_VALUE = r'(?s)(?:(?<=: )|(?<=^value ))["«»„“].*'
+"""Where a message repeats the value of a column."""
 _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
@@ -39,59 +47,90 @@ _TOGETHER = 4.0
 """Seconds. Messages that were last repeated so close to each other belong to one attempt."""
 
 
-def pick(entries: Sequence[Entry], language: Language, secrets: Sequence[str] = ()) -> Iterator[Quote]:
+def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Quote]:
     """Yields a quote, without its times, for each entry that is a complaint of the server itself."""
-    candidates = [entry for entry in entries if entry.severity in _LEVELS and _may_be_own(entry)]
-    originals = [language.original(entry.message) for entry in candidates]
-    exits = (entry.message for entry, original in zip(candidates, originals, strict=True) if re.match(_EXITED, original))
-    ended = {int(pid) for message in exits for pid in re.findall(r"PID:? ?(\d{1,9})", message)}
-    ended |= {entry.pid for entry, original in zip(candidates, originals, strict=True) if original == _POSTMASTER_ENDS} - {0}
-    for entry, original in zip(candidates, originals, strict=True):
-        subject = _subject(entry, original, has_ended=entry.pid in ended)
-        if subject is None:
-            continue
-        # The detail of a crash is the statement that ran, and that of the archiver is its command.
-        detail = {Subject.SERVER: entry.detail, Subject.CRASH: "", Subject.ARCHIVE: _reason(entry.output)}[subject]
-        texts = (f"{entry.severity}: {entry.message}", detail, entry.hint)
-        message, detail, hint = (quotes.clean(text, secrets) for text in texts)
-        yield Quote(subject, message, detail, hint)
+    ended = _ended_processes(entries)
+    output: list[str] = []
+    for entry in filter(_may_be_own, entries):
+        if entry.severity == OUTPUT:
+            output.append(entry.message)
+        elif subject := _subject(entry, has_ended=entry.pid in ended):
+            # The detail of a crash is the statement that ran, and that of the archiver is its command.
+            detail = entry.detail if subject is Subject.SERVER else ""
+            if subject is Subject.ARCHIVE:
+                detail = quoting.of_program(output[-_MOST_KEPT:], secrets)
+                output = []
+            hint = "" if entry.of_session else entry.hint
+            message = quoting.clean(f"{entry.severity}: {entry.message}", secrets)
+            yield Quote(subject, message, quoting.clean(detail, secrets), quoting.clean(hint, secrets))
 
 
-def suspect_pages(entries: Sequence[Entry], language: Language) -> Iterator[Page]:
+def of_start(entries: Sequence[Entry], postmaster: int = 0) -> list[Entry]:
+    """Returns the entries that say why a server has not started. No client has had a session since they begin."""
+    own = {0, postmaster, *_ended_processes(entries)}
+
+    def is_cause(entry: Entry) -> bool:
+        if entry.pid not in own or re.match(_ROUTINE, entry.english):
+            return False
+        explains = entry.severity == "LOG" and re.match(rf"{_OF_START}|{_KILLED}", entry.english) is not None
+        return explains or entry.severity in ("FATAL", OUTPUT)
+
+    return [entry for entry in filter(_may_be_own, entries) if entry.severity == "PANIC" or is_cause(entry)]
+
+
+def worker_error(entries: Sequence[Entry]) -> str | None:
+    """Returns the error with which a subscription's worker has last exited, without the values of rows."""
+    ended = _ended_processes([entry for entry in entries if "logical replication" in entry.message])
+    errors = [entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *ended)]
+    return quoting.clean(re.sub(_VALUE, quoting.HIDDEN, errors[-1].message)) if ended and errors else None
+
+
+def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:
     """Yields the pages that any process, also a session, has found damaged. Only their numbers are taken."""
     for entry in entries:
-        file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message)
-        if file is None or not re.match(_DAMAGED_PAGE, language.original(entry.message)):
+        file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message[: quoting.LONGEST])
+        if file is None or not re.match(_DAMAGED_PAGE, entry.english):
             continue
         if block := re.search(r"\d{1,10}", entry.message.replace(file[0], "")):
             yield Page(file[1], int(file[2] or 0) * data_check.PAGES_PER_FILE + int(block[0]))
 
 
 def _may_be_own(entry: Entry) -> bool:
-    return entry.severity == "PANIC" or (not entry.of_session and entry.process in ("", *_OWN_PROCESSES))
+    """A function can raise a WARNING or an ERROR with any text, and the log need not show its statement."""
+    if entry.severity == "PANIC":
+        return True
+    if entry.process:
+        return entry.process in _OWN_PROCESSES and entry.severity in _LEVELS and not entry.of_session
+    return entry.severity in ("LOG", "FATAL", OUTPUT) and not entry.of_session
 
 
-def _subject(entry: Entry, original: str, *, has_ended: bool) -> Subject | None:
+def _ended_processes(entries: Sequence[Entry]) -> set[int]:
+    """Returns the pids of the processes that the postmaster has seen exit, and its own if it has ended."""
+    pids = set()
+    for entry in filter(_may_be_own, entries):
+        if entry.english == _POSTMASTER_ENDS:
+            pids.add(entry.pid)
+        elif "PID" in entry.message and re.match(_EXITED, entry.english):
+            pids.update(map(int, re.findall(r"PID:? ?(\d{1,9})", entry.message)))
+    return pids - {0}
+
+
+def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
     """Returns what an entry explains, or None if it is no complaint or may be a client's."""
+    original = entry.english[: quoting.LONGEST]
     if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
         return Subject.ARCHIVE
     if entry.severity == "PANIC" or (entry.severity == "LOG" and re.match(_KILLED, original)):
         return Subject.CRASH
     if re.match(rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})", original):
         return None
-    of_replication = re.search(_OF_REPLICATION, re.sub(r'".*"', "", original)) is not None
+    of_replication = re.search(_OF_REPLICATION, re.sub(r'(?s)".*"', "", entry.english)) is not None
     if entry.severity == "FATAL":
         of_wal_file = "pg_wal/" in entry.message and re.match(_TROUBLE, original) is not None
         is_own = bool(entry.process) or entry.of_session is False or has_ended or of_replication or of_wal_file
         return Subject.SERVER if is_own else None
-    is_own = bool(entry.process) or (of_replication and entry.severity != "ERROR")
+    is_own = bool(entry.process) or of_replication
     return Subject.SERVER if is_own and re.match(_TROUBLE, original) else None
-
-
-def _reason(output: Sequence[str]) -> str:
-    """Returns the line of a program's output that most likely says why it has failed."""
-    errors = [line for line in output if "error" in line.lower()]
-    return errors[0] if errors else output[-1] if output else ""
 
 
 class Tally:

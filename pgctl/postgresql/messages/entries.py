@@ -1,26 +1,31 @@
 """Parses the server's log in each of its formats. Reads no file.
 
-An entry never keeps a statement or a context, which may hold a user's data. Source: PostgreSQL 15, 20.8 Error Reporting and
-Logging; elog.c (send_message_to_server_log).
+An entry never keeps a statement or a context, which may hold a user's data. The log stays bytes until then, because each
+process writes in its own encoding. Source: PostgreSQL 15, 20.8 Error Reporting and Logging; elog.c.
 """
 
-import csv
 import re
-from collections.abc import Iterator
-from contextlib import suppress
 from typing import NamedTuple
 
 from pgctl.model.values import json_values
-from pgctl.postgresql.messages.language import Language
+from pgctl.postgresql.messages.language import ENGLISH, Language
 
 DEFAULT_PREFIX = "%m [%p] "
+OUTPUT = "OUTPUT"
+"""The severity of a line that a program, such as archive_command, has written into the log."""
 _SEVERITIES = ("DEBUG", "INFO", "NOTICE", "WARNING", "ERROR", "LOG", "FATAL", "PANIC")
 _ADDITIONS = ("DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE")
-_SESSION_ESCAPES = "udrh"
-"""The escapes of log_line_prefix that are empty for a process without a client."""
+_ANY_LABEL = r":  |[A-Z] : |\uff1a"
+"""It also fits a language whose catalog was not found."""
 _TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? \S+?"
-_LONGEST_PREFIX = 400
-_CSV_COLUMNS = 24
+_NAME = r"\S.{0,62}?"
+_SESSION_ESCAPES = {"u": _NAME, "d": _NAME, "a": _NAME, "r": r"\S+", "h": r"\S+"}
+"""What these escapes of log_line_prefix print for a session. For other processes they print nothing."""
+_OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?", "i": ".*?", "%": "%", "q": ""}
+LONGEST_PREFIX = 400
+_CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
+_CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
+"""A record inside a client's statement has its quotes doubled, so it does not fit."""
 
 
 class Entry(NamedTuple):
@@ -35,98 +40,110 @@ class Entry(NamedTuple):
     """The type of the process, such as `walreceiver`. It is empty if the log does not say."""
     of_session: bool | None = None
     """Whether a client's session has logged it. It is None if the log does not say."""
-    output: tuple[str, ...] = ()
-    """The lines that a program, such as archive_command, wrote into the log just before."""
+    language: Language = ENGLISH
+
+    @property
+    def english(self) -> str:
+        """Returns the message, or the format string from which it was translated."""
+        return self.language.original(self.message)
 
 
 class Parser:
-    """Parses the log of a server with this log_line_prefix and this language."""
+    """Parses a log in the format `kind`, of a server with this log_line_prefix and this language."""
 
-    def __init__(self, prefix: str, language: Language) -> None:
+    def __init__(self, kind: str = "stderr", prefix: str = "", language: Language = ENGLISH) -> None:
+        self.kind = kind
         self.language = language
-        labels = {name: f"{language.translate(name)}:  " for name in _SEVERITIES}
-        labels |= {name: language.translate(f"{name}:  ") for name in _ADDITIONS}
-        spellings = (f"(?P<{name}>{name}:  |{_with_any_accents(label)})" for name, label in labels.items())
-        self._label = re.compile("|".join(spellings))
-        self._prefix = re.compile(_prefix_pattern(prefix))
-        self._tells_sessions = re.search(rf"%-?\d*[{_SESSION_ESCAPES}]|%q.", prefix) is not None
+        self._labels = _labels(language)
+        self._label = re.compile(b"|".join(map(re.escape, self._labels)))
+        self._own_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
+        self._session_prefix = _prefix_pattern(prefix, of_session=True)
+        addition = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
+        first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label.pattern)
+        beginnings = {"stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition), "csvlog": f"(?={_TIME},)".encode()}
+        self.boundary = re.compile(b"\n" + beginnings.get(kind, b""))
+        """Matches the newline in front of a record, which is a message with all that is added to it."""
 
-    def stderr(self, text: str) -> list[Entry]:
-        entries: list[Entry] = []
-        output: list[str] = []
-        for line in re.split(r"\n(?!\t)", text):  # the server indents each further line of a message
-            label = self._label.search(line, 0, _LONGEST_PREFIX)
-            if label is None:
-                output = [*output, line] if is_output(line) else []
-                continue
-            name, rest = label.lastgroup or "", line[label.end() :]
-            if name in _SEVERITIES:
-                message = re.sub(r"^[0-9A-Z]{5}: ", "", rest)  # log_error_verbosity = verbose adds the SQLSTATE
-                entries.append(self._with_origin(Entry(name, message, output=tuple(output)), line[: label.start()]))
-            elif entries and self._with_origin(entries[-1], line[: label.start()]).pid == entries[-1].pid:
-                entries[-1] = _with_addition(entries[-1], name, rest)
-            output = []
-        return entries
+    def entries(self, records: bytes) -> list[Entry]:
+        parse = {"stderr": self._stderr, "csvlog": self._csvlog, "jsonlog": self._jsonlog}[self.kind]
+        parsed = (parse(record) for record in self.boundary.split(records) if record.strip())
+        return [entry._replace(language=self.language) for entry in parsed if entry and entry.severity not in _ADDITIONS]
 
-    def _with_origin(self, entry: Entry, prefix: str) -> Entry:
-        match = self._prefix.fullmatch(prefix)
-        if match is None:  # the setting has changed since
-            return entry
-        fields = {name: (value or "").strip() for name, value in match.groupdict().items()}
-        of_session = any(fields.get(escape) for escape in (*_SESSION_ESCAPES, "q")) if self._tells_sessions else None
-        return entry._replace(pid=int(fields.get("p") or 0), process=fields.get("b", ""), of_session=of_session)
+    def _stderr(self, record: bytes) -> Entry | None:
+        entry, *additions = map(self._line, re.split(rb"\n(?!\t)", record))  # the server indents each further line
+        if entry is None:
+            return None
+        added = {each.severity: each.message for each in additions if each and each.pid == entry.pid}
+        is_raised = entry.severity == "LOG" and "PL/" in added.get("CONTEXT", "")
+        if None in additions or is_raised or added.keys() & {"STATEMENT", "QUERY"}:
+            entry = entry._replace(of_session=True)
+        return entry._replace(detail=added.get("DETAIL", ""), hint=added.get("HINT", ""))
 
-    def csvlog(self, text: str) -> Iterator[Entry]:
-        for record in re.split(rf"\n(?={_TIME},)", text):  # the text may begin in the middle of a record
-            with suppress(csv.Error, ValueError):
-                row = next(csv.reader([record.rstrip("\n")]), [])
-                if len(row) >= _CSV_COLUMNS and (label := self._label.match(f"{row[11]}:  ")):
-                    of_session = bool(row[1] or row[4] or row[19])  # the user, the client's address, the statement
-                    yield Entry(label.lastgroup or "", row[13], row[14], row[15], int(row[3]), row[23], of_session)
+    def _line(self, line: bytes) -> Entry | None:
+        """Returns None if it is unclear where the prefix ends: a client chooses its names, which may look like a label."""
+        labels = list(self._label.finditer(line.partition(b"\n")[0], 0, LONGEST_PREFIX))
+        if not labels:
+            return None if re.search(_ANY_LABEL, _decode(line)) else Entry(OUTPUT, _decode(line))
+        own = self._own_prefix.fullmatch(line, 0, labels[0].start())
+        session, *later = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
+        tells_sessions = self._own_prefix != self._session_prefix
+        prefix = session or own  # there is none before the server has read its configuration
+        if tells_sessions and later and (any(later) or not prefix):
+            return None
+        fields = prefix.groupdict() if prefix else {}
+        return Entry(
+            self._labels[labels[0][0]],
+            re.sub(r"^[0-9A-Z]{5}: ", "", _decode(line[labels[0].end() :])),  # log_error_verbosity may add the SQLSTATE
+            pid=int(fields.get("p", 0)),
+            process=_decode(fields.get("b", b"")).strip(),
+            of_session=bool(session) if prefix and tells_sessions else None,
+        )
 
-    def jsonlog(self, text: str) -> Iterator[Entry]:
-        for line in text.split("\n"):
-            record = json_values.fields(json_values.load(line))
-            if label := self._label.match(f"{record.get('error_severity')}:  "):
-                message, detail, hint = (json_values.text(record.get(key)) or "" for key in ("message", "detail", "hint"))
-                process = json_values.text(record.get("backend_type")) or ""
-                of_session = any(record.get(key) for key in ("user", "remote_host", "statement"))
-                yield Entry(
-                    label.lastgroup or "", message, detail, hint, json_values.number(record.get("pid")), process, of_session
-                )
+    def _csvlog(self, record: bytes) -> Entry | None:
+        match = re.match(_CSV_RECORD, _decode(record))
+        if match is None or not match[4].isdecimal():
+            return None
+        row = [field[1:-1].replace('""', '"') if field.startswith('"') else field for field in match.groups()]
+        of_session = bool(row[1] or row[4] or row[19])  # the user, the client's address, the statement
+        return Entry(self._severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
 
+    def _jsonlog(self, record: bytes) -> Entry | None:
+        row = json_values.fields(json_values.load(_decode(record)))
+        keys = ("error_severity", "message", "detail", "hint", "backend_type")
+        severity, message, detail, hint, process = (json_values.text(row.get(key)) or "" for key in keys)
+        of_session = any(row.get(key) for key in ("user", "remote_host", "statement"))
+        pid = json_values.number(row.get("pid"))
+        return Entry(self._severity(severity), message, detail, hint, pid, process, of_session)
 
-def is_output(line: str) -> bool:
-    """Returns whether a line is a program's output. The server's own have a label, which may be in an unknown language."""
-    return bool(line.strip()) and not line.startswith("\t") and re.search(r":  | : |\uff1a", line) is None
-
-
-def _with_addition(entry: Entry, name: str, text: str) -> Entry:
-    if name == "DETAIL":
-        return entry._replace(detail=text)
-    if name == "HINT":
-        return entry._replace(hint=text)
-    return entry._replace(of_session=True) if name in ("STATEMENT", "QUERY") else entry
-
-
-def _with_any_accents(label: str) -> str:
-    """Returns a pattern for the label that also fits where the server has written `?` for what is not ASCII."""
-    return "".join(re.escape(letter) if letter.isascii() else f"[{letter}?]" for letter in label)
+    def _severity(self, word: str) -> str:
+        return self._labels.get(f"{word}:  ".encode(errors="replace"), "")
 
 
-def _prefix_pattern(prefix: str) -> str:
-    """Returns a pattern for what log_line_prefix prints. Its groups are named after the escapes."""
-    parts: list[str] = []
-    seen: set[str] = set()
+def _labels(language: Language) -> dict[bytes, str]:
+    """Returns the English name for each spelling of a label. In the C locale a server writes `?` for what is not ASCII."""
+    labels: dict[bytes, str] = {}
+    for name in (*_SEVERITIES, *_ADDITIONS):
+        labels[f"{name}:  ".encode()] = name
+        translated = language.translate(f"{name}:  ") if name in _ADDITIONS else f"{language.translate(name)}:  "
+        for encoding in ("utf-8", "latin-1", "ascii"):
+            labels.setdefault(translated.encode(encoding, "replace"), name)
+    return labels
+
+
+def _prefix_pattern(prefix: str, *, of_session: bool) -> re.Pattern[bytes]:
+    """Returns a pattern for what log_line_prefix prints, with the groups `p` and `b` if it has those escapes."""
+    values = _OTHER_ESCAPES | (_SESSION_ESCAPES if of_session else dict.fromkeys(_SESSION_ESCAPES, ""))
+    pattern = ""
     for literal, padding, escape in re.findall(r"([^%]+)|%(-?\d*)(.?)", prefix, re.DOTALL):
-        if literal or escape == "%":
-            parts.append(re.escape(literal or escape))
-        elif escape == "q":
-            parts.append("" if escape in seen else "(?P<q>")
-        else:
-            value = _TIME if escape in ("m", "t", "s") else r"\d+" if escape == "p" else ".*?"
-            is_named = escape in (*_SESSION_ESCAPES, "p", "b") and escape not in seen
-            space = " *" if padding else ""
-            parts.append(f"{space}(?P<{escape}>{value}){space}" if is_named else f"{space}{value}{space}")
-        seen.add(escape)
-    return "".join(parts) + (")?" if "q" in seen else "")
+        value = re.escape(literal) or values.get(escape, r"\S*?")
+        if escape in ("p", "b") and f"(?P<{escape}>" not in pattern:
+            value = f"(?P<{escape}>{value})"
+        pattern += f" *{value} *" if padding else value
+    return re.compile(pattern.encode(errors="replace"))
+
+
+def _decode(text: bytes) -> str:
+    try:
+        return text.decode()
+    except UnicodeDecodeError:
+        return text.decode("latin-1")

@@ -26,16 +26,16 @@ class Language:
     """The translations of one language. Without any, it is English."""
 
     def __init__(self, translations: Mapping[str, str] | None = None) -> None:
-        self._translations = translations or {}
+        self.translations = translations or {}
         self._by_beginning: dict[str, list[tuple[str, list[str]]]] = defaultdict(list)
-        for original, translation in self._translations.items():
+        for original, translation in self.translations.items():
             fragments = _fragments(translation)
             if sum(map(len, fragments)) >= _FEWEST_LETTERS:
                 key = fragments[0][:_KEY_LENGTH] if len(fragments[0]) >= _KEY_LENGTH else ""
                 self._by_beginning[key].append((original, fragments))
 
     def translate(self, original: str) -> str:
-        return self._translations.get(original, original)
+        return self.translations.get(original, original)
 
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
@@ -63,6 +63,16 @@ def _fits(message: str, fragments: list[str]) -> bool:
 
 
 ENGLISH = Language()
+
+
+@lru_cache(maxsize=1)
+def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]:
+    """Returns the English keywords, and a fixed part of each translation that has lost its keyword."""
+    words = set(keywords)
+    for original, translation in language.translations.items():
+        if any(keyword in original and keyword not in translation for keyword in keywords):
+            words.add(max(_fragments(translation), key=len))
+    return frozenset(word.encode() for word in words if word.strip(' "):'))
 
 
 def of_server(instance: Instance, lc_messages: str) -> Language:

@@ -1,73 +1,89 @@
-"""Follows the files of the server's log. While nothing is logged, that costs a `stat` of each.
+"""The one reader of the server's log. While nothing is logged, a reading costs a `stat` of each file.
 
 The server writes to `Instance.start_log` until its logging collector takes over, which names its files in
-`current_logfiles`. Source: PostgreSQL 15, 20.8.1 Where to Log.
+`current_logfiles`. A busy server logs more than Python can parse. So only the newest records are all parsed, and of the
+others those that have a keyword. Source: PostgreSQL 15, 20.8.1 Where to Log.
 """
 
+import io
 import os
 import re
+import shutil
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO
 
+from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.messages.entries import Entry, Parser, is_output
+from pgctl.postgresql.messages import complaints, language
+from pgctl.postgresql.messages.entries import DEFAULT_PREFIX, LONGEST_PREFIX, Entry, Parser
+from pgctl.primitives.errors import ServerError
 
-_MOST = 128 * 1024
-"""Bytes that are read from a file at a time. Of a log that grows faster, only the end is read."""
-_START = r"(?m)^.*PostgreSQL \d+.*, \d\d-bit"
-"""The line with the server's version, which it logs at each start in any language."""
-
-
-class NewText(NamedTuple):
-    """What has been logged since the last reading, by format."""
-
-    stderr: str = ""
-    csvlog: str = ""
-    jsonlog: str = ""
-
-    def entries(self, parser: Parser) -> list[Entry]:
-        """Returns the entries. What programs write is in no other format than stderr, and is added to the others."""
-        lines = self.stderr.splitlines()
-        output = tuple(lines) if all(map(is_output, lines)) else ()
-        structured = (*parser.csvlog(self.csvlog), *parser.jsonlog(self.jsonlog))
-        return [*parser.stderr(self.stderr), *(entry._replace(output=output) for entry in structured)]
+LARGEST = 16 * 1024**2
+"""The size at which `Instance.start_log` is truncated."""
+_NEWEST = 64 * 1024
+_BLOCK = 1024**2
+_MOST_SEARCHED = 512 * 1024**2
+_MOST_PER_KEYWORD = 1024**2
+"""Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
+_WITHOUT_LABEL = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
+"""Finds a program's output, which has no keyword."""
+_START = r"PostgreSQL \d+.*, \d\d-bit"
+"""The server's version, which it logs at each start in any language."""
 
 
 class Tail:
-    """Remembers how far each file has been read."""
+    """Remembers how far each file has been read. The first reading searches their last `first_searched` bytes."""
 
-    def __init__(self) -> None:
+    def __init__(self, first_searched: int = LARGEST) -> None:
+        self._first_searched = first_searched
+        self._files: dict[Path, str] = {}
         self._positions: dict[Path, tuple[int, int]] = {}
         """The inode of each file, and the offset after its last complete line."""
 
-    def read(self, instance: Instance) -> NewText:
-        """Returns what is new. A file that cannot be read has nothing new."""
-        paths = files(instance)
-        texts = dict.fromkeys(NewText._fields, "")
-        self._positions = {path: position for path, position in self._positions.items() if path in paths}
-        for path, kind in paths.items():
-            with suppress(OSError):
-                texts[kind] += self._read_file(path)
-        return NewText(**texts)
+    def read(self, instance: Instance) -> list[Entry]:
+        """Returns the new entries. A file that cannot be read has none."""
+        current = files(instance)
+        entries = []
+        for path, kind in (self._files | dict(_rotated(self._files, current)) | current).items():
+            with suppress(OSError, ServerError):
+                entries += self._read_file(instance, path, kind)
+        self._files = current
+        self._positions = {path: position for path, position in self._positions.items() if path in current}
+        return entries
 
-    def _read_file(self, path: Path) -> str:
+    def read_and_bound(self, instance: Instance) -> list[Entry]:
+        """Also truncates a large `start_log`, and keeps its end as `<name>.old`. Lines of that very moment are lost."""
+        log = instance.start_log
+        entries = self.read(instance)
+        with suppress(OSError, ServerError):
+            if log.stat().st_size >= LARGEST:
+                with suppress(OSError):  # a full disk gets its space back all the same
+                    _copy_end(log, log.with_name(f"{log.name}.old"))
+                with log.open("r+b") as file:
+                    file.seek(self._positions.pop(log, (0, LARGEST))[1])
+                    rest = file.read(LARGEST)
+                    file.truncate(0)
+                entries += _entries(io.BytesIO(rest), 0, len(rest), _parser(instance, "stderr"))
+        return entries
+
+    def _read_file(self, instance: Instance, path: Path, kind: str) -> list[Entry]:
         status = os.stat(path)
         inode, offset = self._positions.get(path, (0, 0))
-        is_known = inode == status.st_ino
-        if is_known and offset == status.st_size:
-            return ""
-        if not is_known or offset > status.st_size:  # it has been replaced, or truncated
-            offset = 0
-        begin = max(offset, status.st_size - _MOST)
+        is_known = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
+        begin = max(offset if is_known else 0, status.st_size - (_MOST_SEARCHED if self._files else self._first_searched))
+        self._positions[path] = status.st_ino, begin
+        if begin == status.st_size:
+            return []
         with path.open("rb") as file:
-            file.seek(begin)
-            content = file.read(status.st_size - begin)
-        content = content[: content.rfind(b"\n") + 1]
-        self._positions[path] = status.st_ino, begin + len(content)
-        text = "".join(map(_decode, content.splitlines(keepends=True)[1 if begin > offset else 0 :]))
-        starts = [] if is_known else [match.start() for match in re.finditer(_START, text)]
-        return text[max(starts, default=0) :]  # what earlier servers have logged is no news
+            entries = list(_entries(file, begin, status.st_size, _parser(instance, kind)))
+            self._positions[path] = status.st_ino, file.tell()
+        if is_known:
+            return entries
+        starts = [index for index, entry in enumerate(entries) if re.search(_START, entry.message[:500])]
+        return entries[max(starts, default=0) :]  # what earlier servers have logged is no news
 
 
 def files(instance: Instance) -> dict[Path, str]:
@@ -76,15 +92,77 @@ def files(instance: Instance) -> dict[Path, str]:
     with suppress(OSError):
         lines = os.fsdecode((instance.data_dir / "current_logfiles").read_bytes()).splitlines()
         named = {kind: instance.data_dir / name for kind, _, name in (line.partition(" ") for line in lines) if name}
-        if kind := next((kind for kind in NewText._fields if kind in named), None):
+        if kind := next((kind for kind in ("stderr", "csvlog", "jsonlog") if kind in named), None):
+            if kind != "stderr":
+                paths[named[kind].with_suffix(".log")] = "stderr"  # programs write there
             paths[named[kind]] = kind
-            paths.setdefault(named[kind].with_suffix(".log") if kind != "stderr" else named[kind], "stderr")
     return paths
 
 
-def _decode(line: bytes) -> str:
-    """Each process logs in the encoding of its own locale or database."""
-    try:
-        return line.decode()
-    except UnicodeDecodeError:
-        return line.decode("latin-1")
+def _rotated(before: dict[Path, str], current: dict[Path, str]) -> Iterator[tuple[Path, str]]:
+    """Yields the files that the collector has begun and ended between two readings, as it does every 10 MB by default."""
+    for old, new in zip(before, current, strict=False):
+        with suppress(OSError):
+            for path in sorted(new.parent.glob(f"*{new.suffix}")) if old != new else ():
+                if old < path < new and path.stat().st_mtime >= old.stat().st_mtime:
+                    yield path, current[new]
+
+
+def _parser(instance: Instance, kind: str) -> Parser:
+    parameters = config_files.read_parameters(instance)
+    spoken = language.of_server(instance, str(parameters.get("lc_messages", "")))
+    return Parser(kind, str(parameters.get("log_line_prefix", DEFAULT_PREFIX)), spoken)
+
+
+def _entries(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[Entry]:
+    """Yields the entries between two offsets that are worth parsing. It leaves the file after its last complete line."""
+    parsed: Counter[bytes] = Counter()
+    is_last = False
+    while not is_last:
+        is_last = end - offset <= _BLOCK
+        file.seek(max(0, offset - 1))
+        block = (file.read(1) if offset else b"\n") + file.read(min(_BLOCK, end - offset))
+        # The last record with a whole prefix may continue in the next block. One that fills a block is skipped.
+        length = max(0, block.rfind(b"\n") if is_last else _record_start(block, len(block) - LONGEST_PREFIX, parser))
+        offset += length if length or is_last else _BLOCK
+        newest = parser.boundary.search(block, max(0, length - _NEWEST), length) if is_last else None
+        older = newest.start() if newest else length
+        for start, stop in sorted({*_with_keywords(block[:older], parser, parsed), (older, length)}):
+            yield from parser.entries(block[start:stop])
+    file.seek(offset)
+
+
+def _with_keywords(block: bytes, parser: Parser, parsed: Counter[bytes]) -> Iterator[tuple[int, int]]:
+    """Yields where each record with a keyword starts and stops, and adds its length to `parsed`."""
+
+    def find(keyword: bytes, start: int) -> int:
+        if keyword != _WITHOUT_LABEL:
+            return block.find(keyword, start)
+        match = re.compile(keyword).search(block, start) if parser.kind == "stderr" else None
+        return match.start() + 1 if match else -1
+
+    for keyword in (*language.spellings(parser.language, complaints.KEYWORDS), _WITHOUT_LABEL):
+        stop = 0
+        while parsed[keyword] < _MOST_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
+            start = _record_start(block, position, parser)
+            following = parser.boundary.search(block, position)
+            stop = following.start() if following else len(block)
+            parsed[keyword] += stop - start
+            if start >= 0:
+                yield start, stop
+
+
+def _record_start(block: bytes, position: int, parser: Parser) -> int:
+    """Returns the index of the last boundary before that position, or -1."""
+    position = block.rfind(b"\n", 0, position)
+    while position >= 0 and not parser.boundary.match(block, position):
+        position = block.rfind(b"\n", 0, position)
+    return position
+
+
+def _copy_end(log: Path, old: Path) -> None:
+    old.unlink(missing_ok=True)
+    with log.open("rb") as source, old.open("xb") as target:
+        os.fchmod(target.fileno(), 0o600)
+        source.seek(-LARGEST, os.SEEK_END)
+        shutil.copyfileobj(source, target)

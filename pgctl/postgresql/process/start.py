@@ -7,27 +7,23 @@ PostgreSQL 15, pg_ctl (which waits for the same line of the same file).
 import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from pathlib import Path
 
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
-from pgctl.postgresql.process import controldata, permissions, rewinding, server_lock, server_log, start_errors
+from pgctl.postgresql.messages.tail import Tail
+from pgctl.postgresql.process import controldata, permissions, rewinding, server_lock, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives import linux
-from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
-from pgctl.primitives.units import Instant, Seconds, Wall
+from pgctl.primitives.errors import ServerError, StillStarting
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
 _SLICE_MS = 10
 _PROGRESS = Seconds(1.0)
 _TO_FORK = Seconds(10.0)
-_QUOTED_BYTES = 16384
-_STILL_ENDING = "pre-existing shared memory block"
-"""PostgreSQL's message while a process of the previous server is still attached to its shared memory."""
 
 Recovering = Callable[[], object] | None
 
@@ -59,7 +55,8 @@ def start(
     """
     rewinding.check(instance.data_dir)
     permissions.restrict(instance)
-    environment, words = server_environment(instance), [*command(instance, conf), *extra]
+    environment = server_environment(instance)
+    words = [*command(instance, conf), *extra]
     try:
         _start(instance, words, environment, deadline, recovering)
     except start_errors.Unexplained as error:
@@ -93,7 +90,8 @@ def _start(
     postmasters.end_orphans(instance)
     postmasters.remove_empty_locks(instance)
     _make_directories(instance)
-    begin, since = server_log.bound(instance.start_log), instance.clock.wall()
+    tail = Tail(first_searched=0)
+    tail.read(instance)  # what the log has so far is not of this start
     more = postmasters.stale_lock_environment(instance, instance.socket_directories)
     if instance.options.krbsrvname:
         more["PGKRBSRVNAME"] = instance.options.krbsrvname
@@ -103,9 +101,7 @@ def _start(
         pid = run.detach(words, instance.start_log, clock=instance.clock, environment={**environment, **more}, until=until,
                          inherited=lock)  # fmt: skip
     if not ready(instance, pid, stale, deadline, recovering):
-        text = _tail(instance.start_log, begin) + _collected(instance, since)
-        error = start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir)
-        raise StillEnding(error.message, detail=error.detail, hint=error.hint) if _STILL_ENDING in text else error
+        raise failure(instance, tail, pid)
 
 
 def _make_directories(instance: Instance) -> None:
@@ -150,28 +146,7 @@ def ready(
         os.close(fd)
 
 
-def log_end(instance: Instance) -> str:
-    """The last lines of the server log; empty if it is not in a file."""
-    return _tail(instance.start_log, 0) + _collected(instance, Wall(0))
-
-
-def _collected(instance: Instance, since: Wall) -> str:
-    """What the logging collector wrote, if it took over in this start. Source: PostgreSQL 15, 20.8.1, current_logfiles."""
-    log_names = instance.data_dir / "current_logfiles"
-    with suppress(OSError):
-        if log_names.stat().st_mtime < since - 1:
-            return ""
-        for line in log_names.read_text("utf-8", "replace").splitlines():
-            kind, _, name = line.partition(" ")
-            if kind in ("stderr", "csvlog", "jsonlog"):
-                path = Path(name) if name.startswith("/") else instance.data_dir / name
-                return _tail(path, 0).rpartition("starting PostgreSQL")[2]
-    return ""
-
-
-def _tail(path: Path, begin: int) -> str:
-    """The text from `begin`, or only its last part if it is long."""
-    with suppress(OSError), path.open("rb") as log:
-        log.seek(max(begin, path.stat().st_size - _QUOTED_BYTES))
-        return log.read().decode("utf-8", "replace")
-    return ""
+def failure(instance: Instance, tail: Tail, pid: int) -> ServerError:
+    """Returns why the postmaster with this pid has exited during its start, from what is new in the log."""
+    section = instance.section
+    return start_errors.explain(tail.read(instance), port=section.port, data_dir=section.data_dir, postmaster=pid)

@@ -4,12 +4,13 @@ Source: PostgreSQL 15, 19.3.1 Server Start-up Failures.
 """
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pgctl.primitives.errors import ServerError
-
-_MESSAGE = re.compile(r"\b(FATAL|PANIC|LOG|ERROR|HINT|DETAIL|CONTEXT|WARNING):\s+(.*)")
-_EXPLAINS = re.compile(r"could not|error|must be|invalid|unrecognized|outside the valid range|already exists")
+from pgctl.postgresql.messages import complaints
+from pgctl.postgresql.messages.entries import Entry, Parser
+from pgctl.primitives import quoting
+from pgctl.primitives.errors import ServerError, StillEnding
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,8 @@ class HbaError(ServerError):
 
 
 START_FAILURES = (
+    StartFailure(r"pre-existing shared memory block", "a process of the previous server has not ended yet",
+          "If it does not end by itself, kill it.", StillEnding),
     StartFailure(
         r"could not bind|Address already in use|could not create any TCP/IP sockets|already running on port",
         "port {port} is in use, or this host does not have the listen address",
@@ -57,6 +60,8 @@ START_FAILURES = (
         "the directory of its Unix socket is missing or not writable",
         "Set unix_socket_directories, below postgresql.parameters, to a directory that the server's user may write to.",
     ),
+    StartFailure(r"could not write to log file", "its log cannot be written, so the reason is unknown",
+          "Free space in log_directory; the next start then logs the reason."),
     StartFailure(r"No space left on device", "the disk is full", "Free space for the data directory and pg_wal."),
     StartFailure(
         r"could not map anonymous shared memory|could not create shared memory segment|Cannot allocate memory",
@@ -97,9 +102,19 @@ START_FAILURES = (
 )  # fmt: skip
 
 
-def explain(text: str, *, port: int, data_dir: str, failure: str = "could not start the server") -> ServerError:
-    """The error for a start or dry run that logged `text`. Its message begins with `failure`."""
-    messages = _relevant_messages(text)
+def explain(
+    said: str | Sequence[Entry],
+    *,
+    port: int,
+    data_dir: str,
+    postmaster: int = 0,
+    failure: str = "could not start the server",
+) -> ServerError:
+    """Returns the error for the output of a dry run, or for the log since a start. Its message begins with `failure`."""
+    causes = complaints.of_start(Parser().entries(said.encode()) if isinstance(said, str) else said, postmaster)
+    text = "\n".join(entry.message for entry in causes)
+    lines = (f"{each.message} {each.detail}" if each.severity == "FATAL" else each.message for each in causes)
+    messages = quoting.clean("; ".join(list(dict.fromkeys(line.strip() for line in lines))[-4:]))
     for failure_cause in START_FAILURES:
         if re.search(failure_cause.pattern, text):
             message = failure_cause.message.format(port=port, data_dir=data_dir)
@@ -108,13 +123,3 @@ def explain(text: str, *, port: int, data_dir: str, failure: str = "could not st
     if not messages:
         hint = "The server wrote nothing at its start: read the system log of this host."
     return Unexplained(failure, detail=messages, hint=hint)
-
-
-def _relevant_messages(text: str) -> str:
-    """The errors at the log's end and what explains them, or else the last lines."""
-    messages = [match for line in text.splitlines() if (match := _MESSAGE.search(line))]
-    errors = [row[2].strip() for row in messages if row[1] in ("FATAL", "PANIC", "ERROR")]
-    related = [row[2].strip() for row in messages if row[1] in ("LOG", "DETAIL") and _EXPLAINS.search(row[2])]
-    if errors:
-        return "; ".join(dict.fromkeys(related[-2:] + errors[-2:]))
-    return "; ".join(line.strip() for line in text.splitlines()[-3:] if line.strip())

@@ -23,6 +23,7 @@ from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import last_run, recovery_target
 from pgctl.postgresql.instance import CloneMethod, Instance
+from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.operations import (
     bootstrap,
     checkpoint,
@@ -45,7 +46,6 @@ from pgctl.postgresql.process import (
     parameter_check,
     probe,
     restart_forecast,
-    server_log,
     start,
     start_errors,
 )
@@ -111,7 +111,6 @@ class Server:
     def probe(self, budget: Seconds) -> ServerState:
         """The state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
         self._callbacks.reap()
-        server_log.bound(self._instance.start_log)
         return self._state.read(self.configured(), budget)
 
     def postmaster_fd(self) -> int | None:
@@ -359,9 +358,7 @@ class Server:
         self._state.problem = ""
         instance, postmaster = self._instance, postmasters.find(self._instance)
         if postmaster is None or not start.ready(instance, postmaster.pid, None, deadline, None):
-            raise start_errors.explain(
-                start.log_end(instance), port=instance.section.port, data_dir=instance.section.data_dir
-            )
+            raise start.failure(instance, Tail(), postmaster.pid if postmaster else 0)
 
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""

@@ -4,12 +4,12 @@ PostgreSQL restarts a failing apply worker for ever, and says why only in its lo
 27.2.8 pg_stat_subscription.
 """
 
-import re
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import start
+from pgctl.postgresql.messages import complaints
+from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -32,10 +32,6 @@ WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WH
     SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
       AND (starts_with(backend_type, 'logical replication') OR starts_with(application_name, 'pgctl '))))"""
 """Ends clients that block the upgrade, as a standby ends those that block its replay, and those whose commit waits."""
-_EXIT = re.compile(r"logical replication[a-z ]* worker\W+PID (\d+)")
-_ERROR = re.compile(r'ERROR:  (.*)|,ERROR,\w{5},"((?:[^"]|"")*)"|"ERROR".*?"message":"((?:[^"\\]|\\.)*)"')
-"""In the formats stderr, csvlog and jsonlog. The detail is left out, as it has the values of rows."""
-_LONGEST_QUOTE = 300
 
 
 class Worker(NamedTuple):
@@ -85,16 +81,5 @@ class Watch:
 
 def stopped(instance: Instance, message: str, hint: str = "The server log of the subscriber says why.") -> ServerError:
     """The error for apply workers that fail, in their own words if the server log has them, and else with `hint`."""
-    quoted = last_error(start.log_end(instance))
+    quoted = complaints.worker_error(Tail().read(instance))
     return ServerError(message, detail=quoted) if quoted else ServerError(message, hint=hint)
-
-
-def last_error(log: str) -> str | None:
-    """The error with which an apply worker last exited, in the text of a server log."""
-    exits = list(_EXIT.finditer(log))
-    if not exits:
-        return None
-    errors = [(line, found) for line in log[: exits[-1].start()].splitlines() if (found := _ERROR.search(line))]
-    own = [found for line, found in errors if re.search(rf"\b{exits[-1][1]}\b", line)]
-    candidates = own or [found for _, found in errors]  # log_line_prefix may lack the pid
-    return "".join(filter(None, candidates[-1].groups()))[:_LONGEST_QUOTE] if candidates else None

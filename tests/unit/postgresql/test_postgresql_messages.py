@@ -1,20 +1,22 @@
 """The server's own complaints are found in its log, and nothing that a client has written."""
 
-import csv
-import io
 import json
-from types import SimpleNamespace
+import re
 
 import pytest
 
+from pgctl.config.sections import PostgresSection
 from pgctl.model.diagnosis import Page
 from pgctl.model.quotes import Quote, Subject
 from pgctl.postgresql.config import parameters
-from pgctl.postgresql.messages import complaints
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.messages import complaints, language, tail
 from pgctl.postgresql.messages.complaints import Tally
 from pgctl.postgresql.messages.entries import Parser
 from pgctl.postgresql.messages.language import ENGLISH, Language
-from pgctl.postgresql.messages.tail import NewText, Tail
+from pgctl.postgresql.messages.tail import Tail
+from pgctl.postgresql.process import start
+from pgctl.primitives.clock import SystemClock
 
 TIME = "2026-12-29 14:02:11.123 UTC"
 NO_SENDER = "could not connect to the primary server: FATAL:  number of connections exceeds max_wal_senders"
@@ -37,12 +39,15 @@ OF_CLIENTS = (
     "STATEMENT:  SELECT s3cr3t()",
     'FATAL:  password authentication failed for user "s3cr3t primary"',
     "DETAIL:  s3cr3t",
+    "WARNING:  could not charge the primary card s3cr3t",
+    "ERROR:  archive command failed for s3cr3t",
+    "LOG:  server process (PID 1) was terminated by signal s3cr3t",
+    "CONTEXT:  PL/pgSQL function inline_code_block line 1 at RAISE",
 )
 
 
 def picked(text, prefix="%m [%p] ", language=ENGLISH, secrets=()):
-    text = NewText(text) if isinstance(text, str) else text
-    return list(complaints.pick(text.entries(Parser(prefix, language)), language, secrets))
+    return list(complaints.pick(Parser("stderr", prefix, language).entries(text.encode()), secrets))
 
 
 def log(*lines):
@@ -117,14 +122,18 @@ def test_a_long_message_is_cut():
 
 
 def structured(kind, *records):
-    if kind == "jsonlog":
-        keys = ("backend_type", "user", "error_severity", "message", "hint")
-        return "".join(json.dumps({"pid": 7, **dict(zip(keys, record, strict=True))}) + "\n" for record in records)
-    out = io.StringIO()
+    """Returns records of a process's type, its user, the severity, the message and the hint, as the server writes them."""
+    lines = []
     for process, user, severity, message, hint in records:
-        row = [TIME, user, "", 7, *[""] * 7, severity, "XX000", message, "", hint, *[""] * 7, process]
-        csv.writer(out, lineterminator="\n").writerow(row)
-    return out.getvalue()
+        if kind == "jsonlog":
+            row = {"user": user, "pid": 7, "error_severity": severity, "message": message, "hint": hint}
+            lines.append(json.dumps({**row, "backend_type": process}, ensure_ascii=False))
+        elif kind == "csvlog":
+            texts = ['"{}"'.format(text.replace('"', '""')) if text else "" for text in (user, message, hint, process)]
+            lines.append(f"{TIME},{texts[0]},,7,,,,,,,,{severity},XX000,{texts[1]},,{texts[2]},,,,,,,,{texts[3]},,0")
+        else:
+            lines.append(f"{TIME} [7] {user and f'{user}@shop '}{severity}:  {message}".replace("\n", "\n\t"))
+    return "".join(f"{line}\n" for line in lines)
 
 
 @pytest.mark.parametrize("kind", ["csvlog", "jsonlog"])
@@ -133,10 +142,13 @@ def test_a_structured_log_says_which_process_has_complained(kind):
         kind,
         ("client backend", "app", "FATAL", "s3cr3t\nof the primary", ""),
         ("logical replication worker", "", "FATAL", "s3cr3t of the primary", ""),
+        ("client backend", "app", "LOG", "statement: \n" + structured(kind, ("startup", "", "PANIC", "s3cr3t", "")), ""),
+        ("client backend", "app", "LOG", f"statement: \n{TIME},,,7,,,,,,,,PANIC,XX000,s3cr3t,,,,,,,,,,startup,,0\n", ""),
         ("startup", "", "FATAL", 'something "new",\nin two lines', "Do this."),
         ("archiver", "", "LOG", "archive command failed with exit code 1", ""),
     )
-    assert picked(NewText("cp: no such file\n", **{kind: f'the rest of a record",,\n{text}'})) == [
+    entries = Parser().entries(b"cp: no such file") + Parser(kind).entries(f'the rest of a record",,\n{text}'.encode())
+    assert list(complaints.pick(entries)) == [
         Quote("server", 'FATAL: something "new", in two lines', "", "Do this."),
         Quote("archive", "LOG: archive command failed with exit code 1", "cp: no such file"),
     ]
@@ -171,7 +183,7 @@ def test_damaged_pages_are_located_whoever_has_met_them():
         (9, 'WARNING:  checksum verification failed in file "./base/5/16386.2", block 4: calculated 1F but expected 2E'),
         (9, "LOG:  statement: SELECT 'base/5/1', 7"),
     )
-    pages = complaints.suspect_pages(Parser("%m [%p] ", GERMAN).stderr(text), GERMAN)
+    pages = complaints.suspect_pages(Parser("stderr", "%m [%p] ", GERMAN).entries(text.encode()))
     assert list(pages) == [Page("base/5/16385", 3), Page("base/5/16386", 2 * 131072 + 4)]
 
 
@@ -186,22 +198,128 @@ def test_repetitions_are_counted_and_a_new_cause_replaces_the_old_one():
     assert tally.latest(Subject.SERVER) == ()
 
 
+@pytest.mark.parametrize(
+    "name", ["PANIC:  s3cr3t", " PANIC:  s3cr3t", "a@b PANIC:  s3cr3t", "DETAIL:  s3cr3t", "FATAL:  WAL"]
+)
+@pytest.mark.parametrize("prefix", ["[%p] %q%u@%d ", "[%p] %u@%d ", "%q%u [%p] ", "[%p] %q[%a] ", "[%p] db=%d,user=%-9u "])
+def test_a_name_that_looks_like_a_message_is_none(prefix, name):
+    printed = re.sub(r"%(-9)?[ua]", name, prefix).replace("%d", "shop").replace("%p", "9").replace("%q", "")
+    assert picked(f'{printed}FATAL:  password authentication failed for user "{name}"\n', prefix) == []
+
+
+WORKER_EXITS = 'background worker "logical replication apply worker" (PID 7) exited with exit code 1'
+
+
+@pytest.mark.parametrize("kind", ["stderr", "csvlog", "jsonlog"])
+@pytest.mark.parametrize(("said", "quoted"), [('no "t"', 'no "t"'), ('invalid input: "s3cr3t"', "invalid input: (hidden)")])
+def test_the_error_of_a_subscriptions_worker_is_quoted_without_values(kind, said, quoted):
+    text = structured(
+        kind,
+        ("logical replication worker", "", "ERROR", said, ""),
+        ("client backend", "app", "ERROR", "s3cr3t", ""),
+        ("postmaster", "", "LOG", WORKER_EXITS, ""),
+    )
+    entries = Parser(kind, "%m [%p] %q%u@%d ").entries(text.encode())
+    assert complaints.worker_error(entries) == quoted
+    assert complaints.worker_error(entries[:-1]) is None
+
+
+class Logs:
+    """The files of a server with a logging collector, and a reader that has seen them empty."""
+
+    def __init__(self, directory, prefix="%m [%p] %q%u@%d "):
+        self.instance = Instance(PostgresSection(str(directory)), "prod", "a", SystemClock(), {})
+        (directory / "log").mkdir()
+        (directory / "postgresql.conf").write_text(f"log_line_prefix = '{prefix}'\n")
+        self.tail = Tail()
+        assert self.read() == []
+
+    def write(self, name, text, kind="stderr", mode="ab", encoding="utf-8"):
+        with (self.instance.data_dir / name).open(mode) as file:
+            file.write(text.encode(encoding))
+        (self.instance.data_dir / "current_logfiles").write_text(f"{kind} {name}\n")
+
+    def read(self):
+        return [entry.message for entry in self.tail.read_and_bound(self.instance)]
+
+
 def test_the_tail_follows_the_collector_through_rotation_and_truncation(tmp_path):
-    instance, tail = SimpleNamespace(data_dir=tmp_path, start_log=tmp_path / "server.log"), Tail()
-    assert tail.read(instance) == NewText()
-    started = "LOG:  starting PostgreSQL 15.1 on x86_64, compiled by gcc, 64-bit\n"
-    (tmp_path / "Mon.log").write_text(f"of an earlier server\n{started}half a")
-    (tmp_path / "current_logfiles").write_text("stderr Mon.log\n")
-    assert (tail.read(instance).stderr, tail.read(instance).stderr) == (started, "")
-    with (tmp_path / "Mon.log").open("ab") as file:
-        file.write(b" line in Latin-1: \xfc\n")
-    assert tail.read(instance).stderr == "half a line in Latin-1: ü\n"
-    (tmp_path / "Mon.log").write_text("next week\n")
-    assert tail.read(instance).stderr == "next week\n"
-    (tmp_path / "Tue.csv").write_text("x" * 999_999 + "\nlast\n")
-    (tmp_path / "Tue.log").write_text("output\n")
-    (tmp_path / "current_logfiles").write_text(f"csvlog {tmp_path}/Tue.csv\n")
-    assert tail.read(instance) == NewText("output\n", csvlog="last\n")
+    logs = Logs(tmp_path)
+    started = "starting PostgreSQL 15.1 on x86_64, compiled by gcc, 64-bit"
+    logs.write("1.log", f"of an earlier server\nLOG:  {started}\nhalf a")
+    assert (logs.read(), logs.read()) == ([started], [])
+    logs.write("1.log", " line in Latin-1: ü\n", encoding="latin-1")
+    assert logs.read() == ["half a line in Latin-1: ü"]
+    logs.write("1.log", "next week\n", mode="wb")
+    assert logs.read() == ["next week"]
+    for name in ("1.log", "2.log", "of-another-cluster.log", "3.log"):
+        logs.write(name, f"in {name}\n")
+    assert logs.read() == ["in 1.log", "in 2.log", "in 3.log"]
+
+
+FLOODS = {
+    "statements": [("client backend", "app", "LOG", f"statement: SELECT\n's3cr3t {'x' * 200}'", "")] * 5000,
+    "refusals": [("client backend", "app", "FATAL", f"too many clients {'s3cr3t' * 90}", "")] * 2000,
+    "one huge statement": [("client backend", "app", "LOG", "statement: " + f"PANIC:  s3cr3t{'x' * 999}\n" * 2500, "")],
+}
+
+
+@pytest.mark.parametrize("kind", ["stderr", "csvlog", "jsonlog"])
+@pytest.mark.parametrize("flood", FLOODS)
+def test_causes_are_found_in_a_flood(tmp_path, kind, flood):
+    logs = Logs(tmp_path)
+    name = {"stderr": "1.log", "csvlog": "1.csv", "jsonlog": "1.json"}[kind]
+    noise = structured(kind, *FLOODS[flood])
+    causes = structured(
+        kind,
+        ("archiver", "", "LOG", "archive command failed with exit code 1", ""),
+        ("client backend", "app", "ERROR", "invalid page in block 3 of relation base/5/16385", ""),
+        ("postmaster", "", "LOG", "server process (PID 9) was terminated by signal 9: Killed", ""),
+    )
+    logs.write("1.log", "the share is gone\n")
+    logs.write(name, noise + causes + noise, kind)
+    entries = logs.tail.read(logs.instance)
+    assert [(quote.subject, quote.detail) for quote in complaints.pick(entries)] == [
+        ("archive", "the share is gone"),
+        ("crash", ""),
+    ]
+    assert list(complaints.suspect_pages(entries)) == [Page("base/5/16385", 3)]
+    assert len(entries) < 2500, "most of the flood is not parsed"
+
+
+def test_no_record_is_cut_or_lost_between_two_blocks(tmp_path, monkeypatch):
+    monkeypatch.setattr(tail, "_BLOCK", 1000)
+    logs = Logs(tmp_path, "%m [%p] ")
+    for number in range(200):
+        of_client = log((9, f"FATAL:  s3cr3t of the primary\n\t{'x' * number}"), (9, "STATEMENT:  SELECT"))
+        logs.write("1.log", of_client + log((7, f"FATAL:  no WAL {number}"), (7, "HINT:  Wait.")))
+    expected = [Quote("server", f"FATAL: no WAL {number}", hint="Wait.") for number in range(200)]
+    assert list(complaints.pick(logs.tail.read(logs.instance))) == expected
+
+
+def test_keywords_are_searched_in_the_servers_language_too():
+    assert {b"PANIK", b"ltige Seite in Block ", b"(PID "} <= language.spellings(GERMAN, complaints.KEYWORDS)
+
+
+@pytest.mark.parametrize("prefix", list(PREFIXES)[:-1])
+def test_a_failed_start_quotes_no_client(tmp_path, prefix):
+    logs = Logs(tmp_path, prefix)
+    own, session = PREFIXES[prefix]
+    logs.write("1.log", f"{own}FATAL:  the moon is full\n" + "".join(f"{session}{line}\n" for line in OF_CLIENTS))
+    assert start.failure(logs.instance, logs.tail, 7).detail == "the moon is full"
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+def test_a_large_log_is_read_before_it_is_truncated(tmp_path, monkeypatch, has_space):
+    monkeypatch.setattr(tail, "LARGEST", 10)
+    logs = Logs(tmp_path)
+    old = tmp_path / "log/server.log.old"
+    if not has_space:
+        old.mkdir()
+    for line, left in (("12345678", "12345678\n"), ("abcdefg", ""), ("on", "on\n")):
+        logs.write("log/server.log", f"{line}\n")
+        assert (logs.read(), logs.instance.start_log.read_text()) == ([line], left)
+    assert not has_space or old.read_text() == "8\nabcdefg\n"
 
 
 @pytest.mark.parametrize(

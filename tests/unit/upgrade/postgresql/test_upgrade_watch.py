@@ -1,9 +1,7 @@
 """When apply workers count as failing, what they are quoted with, and how progress is told."""
 
-import pytest
-
 from pgctl.model.upgrade import UpgradeProgress
-from pgctl.upgrade.postgresql import column_marks, watch
+from pgctl.upgrade.postgresql import column_marks
 from pgctl.upgrade.postgresql.meter import Meter
 from pgctl.upgrade.postgresql.watch import Worker
 
@@ -21,29 +19,6 @@ def test_a_worker_is_failing_if_it_is_replaced_and_applies_nothing() -> None:
     assert strikes(*failing) == 3
     assert strikes(*failing, (10, "0/2", 5)) == 0
     assert strikes(*failing, (9, "0/1", 3000)) == 3 and strikes(*failing, (9, "0/1", 3000), (9, "0/1", 3700)) == 0
-
-
-@pytest.mark.parametrize(
-    "log",
-    [
-        """2026-01-01 [41] ERROR:  no "t"
-2026-01-01 [41] DETAIL:  Key (card)=(4111) already exists.
-2026-01-01 [77] ERROR:  a client's
-2026-01-01 [1] LOG:  background worker "logical replication apply worker" (PID 41) exited with exit code 1
-2026-01-01 [78] ERROR:  a later client's""",
-        'ERROR:  no "t"\nLOG:  background worker "logical replication worker" (PID 41) exited with exit code 1',
-        '''x,41,,ERROR,42P01,"no ""t""","a detail"
-x,1,,LOG,00000,"background worker ""logical replication worker"" (PID 41) exited with exit code 1"''',
-        r"""{"pid":41,"error_severity":"ERROR","state_code":"42P01","message":"no \"t\"","detail":"a detail"}
-{"pid":1,"message":"background worker \"logical replication worker\" (PID 41) exited with exit code 1"}""",
-    ],
-)
-def test_the_error_of_a_worker_is_found_in_every_format_of_the_log(log: str) -> None:
-    assert watch.last_error(log).replace('""', '"').replace("\\", "") == 'no "t"'
-
-
-def test_nothing_is_quoted_if_no_worker_has_exited() -> None:
-    assert watch.last_error("[77] ERROR:  a client's") is None
 
 
 class Clock:
