@@ -139,6 +139,22 @@ def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before
         assert watch.servers() == (Server("a", False, None), Server("b", True, True))
 
 
+@needs_haproxy
+def test_a_former_primary_that_was_a_standby_since_takes_over_like_any_other(tmp_path):
+    with ExitStack() as stack:
+        agents, _, _, _, watch = start(stack, tmp_path, CONFIGURATION)
+
+        def poll_with_claims_of(names):
+            for name, agent in agents.items():
+                agent.answers["GET", "/primary"] = (200 if name in names else 503), ""
+            until(lambda: watch.servers() == tuple(Server(name, name in names, name in names) for name in agents))
+            return watch.poll()
+
+        poll_with_claims_of("a")
+        poll_with_claims_of("b")
+        assert poll_with_claims_of("ab") == "a is the primary, so sessions to the former one were closed"
+
+
 class Host:
     """HAProxy with the file of `pgctl setup` on the host of a, and the real REST servers of a and b, which are standbys.
 

@@ -1,5 +1,6 @@
 """Which WAL the second repository gets, and which repository a recovery uses."""
 
+import shutil
 import subprocess
 from pathlib import PurePath
 from types import SimpleNamespace
@@ -34,6 +35,33 @@ def test_only_complete_segments_of_the_servers_own_history_are_taken_from_pg_wal
     instance = SimpleNamespace(data_dir=tmp_path, wal_dir=marks.parent)
     line = TimelineHistory(2, (Switch(1, 5 * SIZE + 9),))
     assert forwarding.local_files(instance, line) == {name(3), name(4), name(5, 2), "00000002.history"}
+
+
+@pytest.mark.parametrize(("is_recycled", "forwarded"), [(False, b"local"), (True, b"archived")])
+def test_a_segment_that_is_recycled_during_the_copy_comes_from_the_archive(tmp_path, monkeypatch, is_recycled, forwarded):
+    (marks := tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+    (marks / f"{name(3)}.done").touch()
+    (marks.parent / name(3)).write_bytes(b"local".ljust(SIZE))
+    pushed = []
+    tool = SimpleNamespace(
+        instance=SimpleNamespace(data_dir=tmp_path, wal_dir=marks.parent),
+        directory=tmp_path,
+        read_current=lambda: Archive("15-1", "1", (), SIZE),
+        fetch_wal=lambda _, path: path.write_bytes(b"archived"),
+        push_wal=lambda path: pushed.append((path.name, path.read_bytes().strip())),
+    )
+
+    def copy_during_checkpoint(source, target):
+        with source.open("rb") as opened:
+            source.rename(source.with_name(name(9))).write_bytes(b"later WAL")
+            target.write_bytes(opened.read())
+
+    monkeypatch.setattr(forwarding.PgBackRest, "of", lambda *_: tool)
+    if is_recycled:
+        monkeypatch.setattr(shutil, "copyfile", copy_during_checkpoint)
+    empty = SimpleNamespace(files=WalFiles(), unread=set(), read=lambda _: False)
+    list(forwarding.Forwarding(tool, TimelineHistory(1), "1", lambda *_: empty).forward())
+    assert pushed == [(name(3), forwarded)]
 
 
 def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behind():
