@@ -97,7 +97,11 @@ def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, P
     """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
     held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
     names = (request.candidate,) if request.candidate else election.eligible(held, members)
-    found = ((each.name, hazards.of_promotion(cluster, each, held.leader)) for each in members if each.name in names)
+    found = (
+        (each.name, hazards.of_promotion(cluster, each, held.leader) or hazards.untried(each))
+        for each in members
+        if each.name in names
+    )
     return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
 
 

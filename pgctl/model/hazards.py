@@ -87,6 +87,12 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     return describe(hazard) if hazard else None
 
 
+def untried(member: PeerStatus) -> str | None:
+    """Returns why it is unknown whether the member has a hazard, to follow its name in a sentence."""
+    count = inspection.of(member).untried_databases
+    return f"has not tried {count} of its databases yet" if count else None
+
+
 def losses(leader: PeerStatus | None) -> tuple[str, ...]:
     """What no promotion keeps, whichever standby it is of."""
     tables = inspection.of(leader).unlogged_tables if leader else ()

@@ -54,6 +54,10 @@ class Inspection(NamedTuple):
     """The virtual address is on an interface of its host."""
     trials_under_way: bool = False
     """Somebody has asked for new trials, and `failures` are still those of the last ones."""
+    trials_left: int = 0
+    """The databases that the trials under way have yet to visit."""
+    untried_databases: int = 0
+    """The databases for which there is no result, or none that is recent enough for the last request."""
     diagnosis: Diagnosis = Diagnosis()
     """What only the detailed status has. `to_mapping` and `of` leave it out."""
 
@@ -75,6 +79,8 @@ def to_mapping(found: Inspection) -> dict[str, object]:
         "damaged_pages": [page._asdict() for page in found.damaged_pages],
         "holds_address": found.holds_address,
         "trials_under_way": found.trials_under_way,
+        "trials_left": found.trials_left,
+        "untried_databases": found.untried_databases,
     }
     published = {name: value for name, value in fields.items() if value}
     if found.failures is not None:
@@ -104,4 +110,6 @@ def of(answer: PeerStatus) -> Inspection:
         tuple(json_values.record(Page, row) for row in json_values.rows(own.get("damaged_pages"))),
         json_values.flag(own.get("holds_address")),
         json_values.flag(own.get("trials_under_way")),
+        json_values.number(own.get("trials_left")),
+        json_values.number(own.get("untried_databases")),
     )

@@ -11,16 +11,24 @@ _SETTINGS = {
     "standard_conforming_strings": "on",
     "role": "none",
 }
-_SINCE = {"idle_session_timeout": 14, "transaction_timeout": 17}
+_OF_SUPERUSER = {"event_triggers": "off"}
+"""A login trigger must not fire: it may write, or fail on a standby. Only the options of the login come early enough."""
+_SINCE = {"idle_session_timeout": 14, "transaction_timeout": 17, "event_triggers": 17}
 """Setting → the first major version that has it. An earlier one refuses a login that names it."""
+UNLOGGED = (
+    "-c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off "
+    "-c log_disconnections=off -c pgaudit.log=none"
+)
+"""Further options for a superuser's session that only polls. The server still logs its errors and its login."""
 
 
 def rest(major: int) -> str:
     """The statements for a session that began with `options()`, on a server that has turned out to be of this version."""
-    return "; ".join(f"SET {name} = {_SETTINGS[name]}" for name, since in _SINCE.items() if major >= since)
+    return "; ".join(f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _SINCE.get(name, 0) <= major)
 
 
-def options(major: int = 0) -> str:
+def options(major: int = 0, *, superuser: bool = False) -> str:
     """The value of libpq's `options` for a server of this version or later."""
-    known = {name: value.replace(" ", "\\ ") for name, value in _SETTINGS.items() if major >= _SINCE.get(name, 0)}
+    settings = _SETTINGS | _OF_SUPERUSER if superuser else _SETTINGS
+    known = {name: value.replace(" ", "\\ ") for name, value in settings.items() if major >= _SINCE.get(name, 0)}
     return " ".join(f"-c {name}={value}" for name, value in known.items())

@@ -1,6 +1,5 @@
 """What PostgreSQL or one of its programs said when it failed, as an agent publishes it and as people read it. Pure."""
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -8,16 +7,9 @@ from typing import NamedTuple
 
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import split_hint
 
-HIDDEN = "(hidden)"
-LONGEST = 500
-"""The most characters of a message, and of its detail and its hint."""
-_SHORTEST_SECRET = 6
-"""A shorter password is likely to be a part of ordinary words, and hiding those would give it away."""
-_VALUE = r"""(?:'(?:[^'\\]|\\.)*'|"[^"]*"|\S+)"""
-_ASSIGNED_SECRET = rf"(?i)((?:pass(?:word|wd|phrase)?|secrets?|token|key|key[-_]id|sig|signature|credential)\s*=\s*){_VALUE}"
-_PASSWORD_IN_URL = r"(://[^\s:/@]*:)[^\s@]+(?=@)"
 _RECENT = 60.0
 """Seconds. If a message has not been repeated for longer, the time of its last repetition is shown too."""
 _ONE_ATTEMPT = 8.0
@@ -46,26 +38,10 @@ class Quote(NamedTuple):
     times: int = 1
 
 
-def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
-    """Returns the text without the given passwords, and without anything that is written like a password or a key."""
-    text = re.sub(_ASSIGNED_SECRET, rf"\1{HIDDEN}", text)
-    text = re.sub(_PASSWORD_IN_URL, rf"\1{HIDDEN}", text)
-    for secret in secrets:
-        if len(secret) >= _SHORTEST_SECRET:
-            text = text.replace(secret, HIDDEN)
-    return text
-
-
-def clean(text: str, secrets: Iterable[str] = ()) -> str:
-    """Returns the text as one line of limited length, without secrets."""
-    line = " ".join(without_secrets(text, secrets).split())
-    return line if len(line) <= LONGEST else f"{line[:LONGEST]}..."
-
-
 def of_failure(failure: str, secrets: Iterable[str] = ()) -> Quote:
     """Returns the quote of a job's error, which is given as `PgctlError.with_hint`."""
     message, hint = split_hint(failure)
-    return Quote(Subject.JOB, clean(message, secrets), hint=clean(hint))
+    return Quote(Subject.JOB, quoting.clean(message, secrets), hint=quoting.clean(hint))
 
 
 def of(answer: PeerStatus | None, *subjects: Subject) -> tuple[Quote, ...]:
@@ -91,11 +67,11 @@ def _lines(quote: Quote, now: datetime) -> Iterator[str]:
     if quote.times > 1:
         ended = f" until {_time(quote.last, now)}" if now.timestamp() - quote.last > _RECENT else ""
         when = f"since {_time(quote.first, now)}{ended}, {quote.times} times"
-    yield f"{when}: {clean(quote.message)}"
+    yield f"{when}: {quoting.clean(quote.message)}"
     if quote.detail:
-        yield f"DETAIL: {clean(quote.detail)}"
+        yield f"DETAIL: {quoting.clean(quote.detail)}"
     if quote.hint and quote.subject != Subject.JOB:
-        yield f"HINT: {clean(quote.hint)}"
+        yield f"HINT: {quoting.clean(quote.hint)}"
 
 
 def _time(seconds: float, now: datetime) -> str:

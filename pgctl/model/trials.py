@@ -11,6 +11,7 @@ class Trial(StrEnum):
     """The values are published, and are the ids of the checks that report them."""
 
     DATABASE = "database"  # a session in a database of its own server
+    SKIPPED = "untried"  # the same, if it fails for a reason that concerns only the agent's own session
     LIBRARY = "library"  # the file of a library that the catalogs name
     REPLICATION = "replication-login"  # a replication connection to another member
     REWIND = "rewind-login"  # a session on another member, with the privileges that pg_rewind needs

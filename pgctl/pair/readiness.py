@@ -95,7 +95,9 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
         return "the lag of the standby cluster is not known yet"
     if lag.seconds > MOST_LAG:
         return f"the standby cluster is {show_seconds(lag.seconds)} behind"
-    return None if allow_hazard else hazard(pair, link)
+    standby = link.partner if pair.is_primary else link.own
+    untried = hazards.untried(_as_status(standby))
+    return None if allow_hazard else hazard(pair, link) or (untried and f"{standby.member} {untried}")
 
 
 def hazard(pair: Pair, link: Link) -> str | None:

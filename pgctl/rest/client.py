@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses, api_answers
+from pgctl.model import addresses, api_answers, inspection
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.values import json_values
@@ -164,6 +164,24 @@ class MemberClient:
         """
         calls = [ApiCall(name, api_url, "GET", path, is_poll=path == schema.DETAILED_FOR_POLLS) for name, api_url in members]
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
+
+    def after_trials(self, members: Sequence[tuple[str, str]], *, budget: Seconds, longest: float) -> tuple[PeerStatus, ...]:
+        """Has the members repeat their trials, and returns the status of each after them. `budget` is for one request.
+
+        A member is asked again while its trials make progress, until `longest` seconds have passed.
+        """
+        deadline = self._clock.now() + longest
+        answers: dict[str, PeerStatus] = {}
+        left: dict[str, int] = {}
+        awaited = dict(members)
+        while awaited and (not answers or self._clock.now() < deadline):
+            for answer in self.status(list(awaited.items()), budget=budget, path=schema.with_trials(budget * 2 / 3)):
+                answers[answer.name] = answer
+                findings = inspection.of(answer)
+                if not findings.trials_under_way or findings.trials_left == left.get(answer.name):
+                    del awaited[answer.name]
+                left[answer.name] = findings.trials_left
+        return tuple(answers.values())
 
     def listens(self, conn_url: str, patience: Seconds) -> bool:
         """Whether the member's PostgreSQL answers connections. It is sent an SSLRequest; no session is opened."""

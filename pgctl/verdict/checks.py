@@ -200,6 +200,7 @@ CHECKS = (
           promotion.collations, _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
+    Check("untried", _WARNING, "A missing locale or library would not be noticed.", trials.untried),
     Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.", promotion.unlogged_tables),
     Check("scheduled-switchover", _WARNING, "It is refused when it is due, and the primary stays where it is.",
           stored(scheduled.obstacles)),

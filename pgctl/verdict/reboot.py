@@ -51,7 +51,7 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
     best = failover.candidates[0]
     if wait := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can release it earlier
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
-    if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader):
+    if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.untried(reading.statuses[best]):
         yield f"{best} would take over, which {hazard}"
     if _commits_would_wait(reading, cluster, best):
         yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"

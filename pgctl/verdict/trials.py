@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from pgctl.model import trials
+from pgctl.model import hazards, trials
 from pgctl.model.member import State
 from pgctl.model.trials import Failure, Trial
 from pgctl.verdict import refusals
@@ -43,6 +43,18 @@ def databases(reading: Reading) -> Iterator[Fact]:
             f"`{reading.command('restart', *names)}`"
         )
         yield _local_fact(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
+
+
+def untried(reading: Reading) -> Iterator[Fact]:
+    """Reports the databases that have not passed their trial, although nothing is known against them."""
+    for answer in reading.answers:
+        if answer.state == State.RUNNING and (why := hazards.untried(answer)):
+            remedy = f"run `{reading.command('doctor')}` again when the server is less busy"
+            yield Fact(f"{answer.name} {why}", "its trials have not ended, or got no answer in time", remedy, answer.name)
+    for failure, names in _by_target(reading, Trial.SKIPPED):
+        problem = f'the database "{failure.target}" cannot be tried on {", ".join(names)}'
+        remedy = "let the agent's superuser into it, or check it yourself before a switchover"
+        yield Fact(problem, "the error concerns only the agent's own session", remedy, cause=failure.message)
 
 
 def libraries(reading: Reading) -> Iterator[Fact]:

@@ -9,6 +9,8 @@ from tests.checks.source import SourceFile
 
 READ_FIRST = (
     "agent/driver.py",
+    "agent/inspection/log_watch.py",
+    "agent/inspection/trial_runner.py",
     "agent/leadership.py",
     "agent/loop.py",
     "agent/shared/tasks.py",
@@ -23,6 +25,11 @@ READ_FIRST = (
     "ha/sync/*",
     "model/election.py",
     "model/failover_outcome.py",
+    "postgresql/messages/*",
+    "postgresql/operations/trials.py",
+    "postgresql/run.py",
+    "postgresql/sql/connection.py",
+    "primitives/quoting.py",
     "verdict/alerts.py",
     "verdict/judge.py",
 )

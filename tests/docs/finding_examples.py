@@ -195,6 +195,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "maintenance": (read(cluster(settings=Settings(pause=True), journal=_PAUSED)),),
     "unfit": (read(body={"db3": {"watchdog_failed": True}}),),
     "database": (trial("db3", "database", "shop", "FATAL: database locale is incompatible with operating system"),),
+    "untried": (on("db3", untried_databases=250), trial("db3", "untried", "shop", "FATAL: no pg_hba.conf entry")),
     "library": (trial("db3", "library", "$libdir/postgis-3", "No such file or directory"),),
     "replication-login": (trial("db3", "replication-login", "db2", _NO_PASSWORD, sqlstate="28P01", role="replicator"),),
     "rewind-login": (trial("db1", "rewind-login", "db2", "connection refused", role="postgres"),),

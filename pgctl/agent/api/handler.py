@@ -38,7 +38,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.view import View
-from pgctl.model import access_grants
+from pgctl.model import access_grants, hazards
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase
@@ -59,7 +59,8 @@ _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
 _CATALOGS_WITHIN = 0.25
-_TRIALS_WITHIN = 3.0
+_TRIALS_WITHIN = Seconds(4.5)
+_ALL_TRIALS_WITHIN = 12.0
 _POSITIONS_WITHIN = Seconds(0.5)
 """Less than another member waits for the answer: a slow server must not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
@@ -206,8 +207,7 @@ class RequestHandler:
             found = yield from self._in(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
             if request.endpoint == schema.SWITCHOVER and request.method == "POST":
-                with suppress(Refused):
-                    yield from self._in("members", partial(self._try_candidates, found.body or {}), _TRIALS_WITHIN + 2)
+                yield from self._in("members", partial(self._try_candidates, found.body or {}))
             return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
@@ -262,7 +262,10 @@ class RequestHandler:
         return replace(request, heard=heard, may=self._may(requester))
 
     def _try_candidates(self, switchover: Mapping[str, object]) -> None:
-        """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current."""
+        """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current.
+
+        Raises Refused if a candidate has not tried all its databases.
+        """
         cluster = self._published_state.last_cluster
         if cluster is None or switchover.get("allow_hazard") or switchover.get("scheduled_at"):
             return
@@ -270,7 +273,9 @@ class RequestHandler:
         urls = [
             (str(each.name), each.api_url or "") for each in standbys if switchover.get("candidate") in (None, each.name)
         ]
-        self._services.client.status(urls, budget=Seconds(_TRIALS_WITHIN + 1), path=schema.with_trials(_TRIALS_WITHIN))
+        for answer in self._services.client.after_trials(urls, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
+            if answer.reachable and not answer.tags.nofailover and (why := hazards.untried(answer)):
+                raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
 
     def _may(self, requester: Requester) -> str:
         """`operate`, `read`, or `log in` where an account is all that is missing."""

@@ -25,6 +25,8 @@ from pgctl.primitives.units import Instant, Seconds
 
 _OWN_EVERY = 60.0
 """Seconds between two visits to the databases, and between two checks of the files."""
+_BEFORE_SWITCHOVER = 120.0
+"""Seconds before a scheduled switchover at which all databases are tried."""
 _LOGINS_EVERY = 300.0
 """Seconds between two rounds of logins to the other members. Each costs both sides a TLS handshake and a password's hash."""
 _REFUSED_EVERY, _UNREACHED_EVERY = 60.0, 15.0
@@ -45,8 +47,11 @@ class _Schedule:
         self._circumstances: object = None
         self._due_at = 0.0
 
+    def has_changed(self, circumstances: object) -> bool:
+        return circumstances != self._circumstances
+
     def is_due(self, circumstances: object, now: float) -> bool:
-        return circumstances != self._circumstances or now >= self._due_at
+        return self.has_changed(circumstances) or now >= self._due_at
 
     def done(self, circumstances: object, due_at: float) -> None:
         self._circumstances = circumstances
@@ -77,6 +82,8 @@ class Examiner:
             collations={name: version for each in (*databases, catalogs) for name, version in each.collations.items()},
             unlogged_tables=tuple(name for each in databases for name in each.unlogged_tables)[:3],
             failures=self._trials.failures if self._has_tried else None,
+            trials_left=self._trials.left,
+            untried_databases=len(self._trials.untried),
             damaged_pages=diagnosis.damaged_pages,
             diagnosis=diagnosis._replace(quotes=self._quotes),
         )
@@ -89,9 +96,12 @@ class Examiner:
         self._soundness.check_edits(self._services.server, view)
         clock, postmaster = self._services.clock, view.server.postmaster
         has_new_suspects = not {*self._log.suspect_pages} <= {*self._soundness.diagnosis.damaged_pages}
-        if everything or has_new_suspects or self._own_schedule.is_due(postmaster, clock.now()):
+        occasion = postmaster, _switchover_is_near(view, cluster)
+        if everything or self._own_schedule.has_changed(occasion):
+            self._trials.request_all(clock.now())
+        if everything or has_new_suspects or self._own_schedule.is_due(occasion, clock.now()):
             self._examine_own_server()
-            self._own_schedule.done(postmaster, clock.now() + _OWN_EVERY)
+            self._own_schedule.done(occasion, clock.now() + _OWN_EVERY)
         if cluster is None:
             return
         others = _possible_upstreams(view, cluster)
@@ -124,7 +134,7 @@ class Examiner:
             names = inspection.databases(conn, deadline)
             with suppress(ServerError):
                 self._soundness.read_statistics(conn, deadline)
-            self._trials.try_databases(instance, names, deadline, conn)
+            self._trials.try_databases(instance, names, conn)
             self._has_tried = True
         self._soundness.check_own_pages(instance, self._log.take_suspect_pages())
 
@@ -143,6 +153,12 @@ class Examiner:
         self._soundness.check_others_pages(
             instance, (page for each in answers for page in inspections.of(each).damaged_pages)
         )
+
+
+def _switchover_is_near(view: View, cluster: Cluster | None) -> bool:
+    request = cluster.failover_request if cluster else None
+    scheduled_at = request.scheduled_at if request else None
+    return scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER
 
 
 def _pause(before: Mapping[tuple[str, str], Failure], failed: Mapping[tuple[str, str], Failure]) -> float:

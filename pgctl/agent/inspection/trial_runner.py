@@ -1,22 +1,27 @@
 """Decides when each trial is due, and keeps its outcome. A trial whose outcome is unknown keeps the last one."""
 
+import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.inspection.log_watch import passwords
-from pgctl.model import quotes
 from pgctl.model.inspection import Inspection
 from pgctl.model.server_config import Upstream
 from pgctl.model.trials import Failure, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant
 
-_DATABASES_AT_ONCE = 50
+_ROUNDS_FOR_ALL = 60
+"""Unless somebody asks, so many rounds visit each database once. Each login may leave lines in the server's log."""
+_RECENT = 300.0
+"""Seconds for which a result counts while its database waits for the next trial."""
+_MOST_UNKNOWN = 3
+"""After so many trials without an outcome, the server is left alone until the next round."""
 _MOST_PUBLISHED = 20
-_CLOSED_FOR = 3600.0
+_SKIPPED_FOR = 3600.0
 
 
 class TrialRunner:
@@ -27,51 +32,69 @@ class TrialRunner:
         """What was read in each database."""
         self._of_databases: Mapping[str, tuple[Failure, ...]] = {}
         self._of_logins: Mapping[tuple[str, str], Failure] = {}
-        self._turns: list[str] = []
-        """The databases, beginning with the one that has waited longest."""
-        self._closed_until: dict[str, float] = {}
-        """The databases that do not let the agent in. Each attempt would leave a line in the server's log."""
+        self._tried_at: dict[str, float] = {}
+        self._due: set[str] = set()
+        self.untried: frozenset[str] = frozenset()
+        """The databases that have no result that counts."""
+        self.left = 0
+        """How many databases the present round has yet to visit."""
 
     @property
     def failures(self) -> tuple[Failure, ...]:
         """Returns the failures. A library that several databases lack is there once."""
         local = {(failure.trial, failure.target): failure for each in self._of_databases.values() for failure in each}
-        return (*self._of_logins.values(), *local.values())[:_MOST_PUBLISHED]
+        skipped_last = sorted(local.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
+        return (*self._of_logins.values(), *skipped_last)[:_MOST_PUBLISHED]
 
     @property
     def failed_logins(self) -> Mapping[tuple[str, str], Failure]:
         """Returns the failures by trial and member."""
         return self._of_logins
 
-    def try_databases(
-        self, instance: Instance, names: tuple[str, ...], deadline: Instant, session: Connection | None = None
-    ) -> None:
-        """Visits as many databases as is cheap: those that have failed, then new ones, then the others in turn.
+    def request_all(self, now: float) -> None:
+        """Has the next round visit every database."""
+        self._due = set(self._tried_at)
+        self.untried |= {name for name, tried_at in self._tried_at.items() if now - tried_at > _RECENT}
 
-        `session` has just been opened in the agent's own database, which then needs no other.
-        """
-        read = {name: self.databases[name] for name in names if name in self.databases}
-        failures = {name: self._of_databases[name] for name in names if self._of_databases.get(name)}
-        waited = {name: place for place, name in enumerate(self._turns)}
-        self._closed_until = {name: until for name, until in self._closed_until.items() if until > instance.clock.now()}
-        turns = sorted((name for name in names if name not in self._closed_until), key=lambda name: waited.get(name, -1))
-        visited = []
-        for name in dict.fromkeys((*list(failures)[:_MOST_PUBLISHED], *turns[:_DATABASES_AT_ONCE])):
-            if instance.clock.now() >= deadline:
-                break
-            visited.append(name)
-            with suppress(ServerError):
-                inspection, failed = trials.try_database(
-                    instance, name, deadline, session if name == instance.section.database else None
-                )
-                failures[name] = tuple(_cleaned(instance, failure) for failure in failed)
-                if inspection is not None:
-                    read[name] = inspection
-                elif not failed:
-                    self._closed_until[name] = instance.after(_CLOSED_FOR)
-        self._turns = [*(name for name in turns if name not in visited), *visited]
-        self.databases = read
-        self._of_databases = failures
+    def try_databases(self, instance: Instance, names: tuple[str, ...], session: Connection) -> None:
+        """Visits the databases that are due. `session` has just been opened in the agent's own database."""
+        self.databases = {name: self.databases[name] for name in names if name in self.databases}
+        self._of_databases = {name: self._of_databases[name] for name in names if self._of_databases.get(name)}
+        self.untried = frozenset(name for name in names if name in self.untried or name not in self._tried_at)
+        self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
+        due = self._next_round(instance)
+        unknown = 0
+        while due and unknown < _MOST_UNKNOWN:
+            self.left = len(due)
+            name = due.pop(0)
+            self._tried_at[name] = instance.clock.now()
+            try:
+                self._try_database(instance, name, session if name == instance.section.database else None)
+                self.untried -= {name}
+            except ServerError:
+                self.untried |= {name}
+                unknown += 1
+        self.untried |= set(due)
+        self._due = set()
+        self.left = 0
+
+    def _next_round(self, instance: Instance) -> list[str]:
+        """Returns the databases that are requested, untried or failing, and a few others. The longest wait comes first."""
+        by_wait = sorted(self._tried_at, key=self._tried_at.__getitem__)
+        skipped = {name for name, failed in self._of_databases.items() if failed[0].trial == Trial.SKIPPED}
+        resting = {name for name in skipped if instance.clock.now() - self._tried_at[name] < _SKIPPED_FOR}
+        turns = [name for name in by_wait if name not in resting and name != instance.section.database]
+        failing = [name for name in turns if name in self._of_databases][:_MOST_PUBLISHED]
+        in_turn = turns[: math.ceil(len(turns) / _ROUNDS_FOR_ALL)]
+        due = {*self._due, *self.untried, *failing, *in_turn, instance.section.database}
+        return [name for name in by_wait if name in due]
+
+    def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
+        inspection, failed = trials.try_database(instance, name, session)
+        if failed or name in self._of_databases:
+            self._of_databases = {**self._of_databases, name: tuple(_cleaned(instance, failure) for failure in failed)}
+        if inspection is not None:
+            self.databases = {**self.databases, name: inspection}
 
     def try_logins(self, instance: Instance, upstreams: list[Upstream], *, rewind: bool) -> None:
         """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would."""
@@ -98,4 +121,4 @@ class TrialRunner:
 
 
 def _cleaned(instance: Instance, failure: Failure) -> Failure:
-    return failure._replace(message=quotes.clean(failure.message, passwords(instance)))
+    return failure._replace(message=quoting.clean(failure.message, passwords(instance)))

@@ -248,7 +248,7 @@ class PgBackRest:
         host, port = connection.local_host(instance, socket=instance.options.use_unix_socket), listening.read(instance).port
         more = {f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"}
         more |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
-        more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir))
+        more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir), superuser=True)
         server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
             self._run([*prefix, *repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)

@@ -24,7 +24,6 @@ from pgctl.backup.postgresql.archives.sources import OwnRepository
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
-from pgctl.model import own_sessions
 from pgctl.model.backup import Ordinal
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
@@ -236,7 +235,7 @@ def _check(place: Instance) -> None:
         raise ServerError("the restored server ended after its recovery")
     role = place.section.superuser.username
     keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(place.section.port), "user": role}  # a short path
-    keywords["options"] = f"-c search_path=pg_catalog {own_sessions.options(files.known_major(place.data_dir))}"
+    keywords["options"] = f"-c search_path=pg_catalog {connection.superuser_options(place)}"
 
     def ask(database: str, sql: str) -> list[connection.Row]:
         until = place.after(10 * _WITHIN)

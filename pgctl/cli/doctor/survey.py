@@ -1,6 +1,5 @@
 """Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
 
-from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from pgctl.cli import own_hosts
@@ -8,7 +7,6 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.views import without_store
 from pgctl.model import health, inspection
 from pgctl.model.cluster import Cluster
-from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -16,16 +14,31 @@ from pgctl.verdict import judge
 from pgctl.verdict.judge import Verdict
 from pgctl.verdict.reading import Reading
 
+_ALL_TRIALS = 600.0
 _SLOW_TRIALS = 4.5
 """Seconds. An answer that comes much later would look like one from a host whose clock is ahead."""
 _KNOCK = Seconds(0.5)
 """Time for a server to accept a connection."""
 
 
-def read(context: CommandContext, scope: str, *, trials: bool = True) -> Reading:
-    """Reads the cluster as far as possible. With `trials` the members repeat theirs. Raises ConfigError, NoSuchCluster."""
+def read(context: CommandContext, scope: str, *, trials: bool = True, patience: float = _ALL_TRIALS) -> Reading:
+    """Reads the cluster as far as possible. Raises ConfigError, NoSuchCluster.
+
+    With `trials` the members repeat theirs. Those with many databases get `patience` more seconds.
+    """
     try:
-        return with_answers(context, context.with_alarms(context.read_cluster(scope)), trials=trials)
+        cluster = context.with_alarms(context.read_cluster(scope))
+        reading = with_answers(context, cluster, trials=trials)
+        slow = {answer.name for answer in reading.answers if inspection.of(answer).trials_under_way}
+        if not trials or not slow:
+            return reading
+        urls = [(str(member.name), member.api_url or "") for member in cluster.members if member.name in slow]
+        for answer in context.client.after_trials(
+            urls, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
+        ):
+            if left := inspection.of(answer).trials_left:  # old outcomes are no good news
+                context.warn(f"{answer.name} has yet to try {left} of its databases; `pgctl doctor` waits for them")
+        return read(context, scope, trials=False)
     except StoreUnreachable as error:
         return without_store.reading(context, scope, error)
 
@@ -38,25 +51,11 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     answers = context.client.status(
         api_urls, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )
-    if trials and any(inspection.of(answer).trials_under_way for answer in answers):  # old outcomes are no good news
-        now = datetime.fromtimestamp(context.clock.wall(), UTC)
-        answers = _after_trials(context, dict(api_urls), answers)
     leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
     hidden = leader is not None and bool(answered) and leader.name not in answered
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
     votes = own_hosts.read_etcd_members(context)
     return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)
-
-
-def _after_trials(
-    context: CommandContext, api_urls: Mapping[str, str], answers: tuple[PeerStatus, ...]
-) -> tuple[PeerStatus, ...]:
-    """Asks once more, and waits longer for the trials. A member that has not answered is not waited for again."""
-    budget = context.budget(_SLOW_TRIALS)
-    urls = [(answer.name, api_urls[answer.name]) for answer in answers if answer.body]
-    again = context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
-    by_name = {answer.name: answer for answer in again if answer.body}
-    return tuple(by_name.get(answer.name, answer) for answer in answers)
 
 
 def verdict(context: CommandContext, cluster: Cluster, *, quick: bool = False) -> Verdict:

@@ -102,8 +102,7 @@ def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStat
 
 def try_members(context: CommandContext, urls: Sequence[tuple[str, str]]) -> tuple[PeerStatus, ...]:
     """Has the members with these names and APIs repeat their trials, and returns their answers."""
-    budget = context.budget(_TRIALS_TIMEOUT)
-    return context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
+    return context.client.after_trials(urls, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
 def causes(context: CommandContext, members: Sequence[Member]) -> str:

@@ -20,6 +20,7 @@ from pgctl.model import holdups, leader_change
 from pgctl.model.events import LEADER_CHANGES, MAX_RECENT_EVENTS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
+from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 
 LONGEST = 300
@@ -147,7 +148,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     if ended.job.event == "demotion" and ended.cut_off is None:
         return events._replace(open_event=None)  # clients noticed nothing
     event = open_event.event._replace(
-        failed="" if ended.achieved else ended.message[:LONGEST], timeline=view.server.timeline
+        failed="" if ended.achieved else quoting.clean(ended.message, longest=LONGEST), timeline=view.server.timeline
     )
     stopped = ended.job.event in ("stop", "demotion")
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now

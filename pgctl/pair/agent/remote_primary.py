@@ -69,7 +69,7 @@ def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str 
     except ServerError as error:
         return f"could not read its catalogs ({error.message})", hazards.losses(own)
     remote = PeerStatus(remote_primary.NAME, True, body={"pgctl": inspection.to_mapping(recorded)})
-    return hazards.of_promotion(cluster, own, remote), hazards.losses(own)
+    return hazards.of_promotion(cluster, own, remote) or hazards.untried(own), hazards.losses(own)
 
 
 def _recorded_collations(instance: Instance) -> dict[str, str]:

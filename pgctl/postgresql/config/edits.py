@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.model import quotes
 from pgctl.model.diagnosis import Edit
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, paths, rejections
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
 _MAY_HOLD_SECRETS = r"(?i)command|conninfo|pass|secret|key|token"
@@ -81,7 +81,7 @@ def _edit(instance: Instance, path: Path, key: str, lines: list[str], written: l
         is_local = any(each.name in own_parameters for each in settings)
     else:
         values = lines
-        can_keep = len(lines) <= _MOST_LINES and all(quotes.without_secrets(line) == line for line in lines)
+        can_keep = len(lines) <= _MOST_LINES and all(quoting.without_secrets(line) == line for line in lines)
         is_local = key in instance.section.local
     shown_added, shown_removed = (tuple(map(_shown, each[:_MOST_SHOWN])) for each in (added, removed))
     return Edit(str(path), shown_added, shown_removed, key, tuple(values) if can_keep else (), is_local)
@@ -89,4 +89,4 @@ def _edit(instance: Instance, path: Path, key: str, lines: list[str], written: l
 
 def _shown(line: str) -> str:
     name = re.split(r"[\s=]", line)[0]
-    return f"{name} = {quotes.HIDDEN}" if re.search(_MAY_HOLD_SECRETS, name) else quotes.clean(line)
+    return f"{name} = {quoting.HIDDEN}" if re.search(_MAY_HOLD_SECRETS, name) else quoting.clean(line)

@@ -143,9 +143,11 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
 
     until = instance.after(_PREPARE)
     role = connection.accepted(instance, source, connection.rewind_role(instance), until)
+    is_superuser = role.username == instance.section.superuser.username
+    options = own_sessions.options(files.known_major(instance.data_dir), superuser=is_superuser)
     with login.files_for([(source.host, source.port)], role) as environment:
         # The source would take longer to compile pg_rewind's query for its files than to run it.
-        environment |= {"PGOPTIONS": f"-c jit=off {own_sessions.options(files.known_major(instance.data_dir))}"}
+        environment |= {"PGOPTIONS": f"-c jit=off {options}"}
         environment |= postmasters.stale_lock_environment(instance, ())
         words = command(instance, source, conf)
         while True:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+from pgctl.model import own_sessions
 from pgctl.model.inspection import Inspection
 from pgctl.model.server_config import Upstream
 from pgctl.model.trials import Failure, Trial
@@ -22,10 +23,14 @@ from pgctl.primitives.units import Instant, Seconds
 
 _WITHIN = Seconds(2.0)
 _TOO_MANY_CONNECTIONS = "53300"
-_PASSING = ("57", "40", "55P03", _TOO_MANY_CONNECTIONS)
-"""SQLSTATEs: the server starts or stops, or a query was cancelled, met recovery or a lock, or found no free connection."""
-_NOT_OF_CLIENTS = ("28", "3D000", "55000")
-"""SQLSTATEs: pg_hba.conf keeps only the agent out, or the database has just been dropped or closed."""
+_PASSING = ("57", "40", "55P03", "53")
+"""SQLSTATEs: the server starts or stops, or a query was cancelled, met recovery or a lock, or ran out of resources."""
+_GONE = ("3D000", "55000")
+"""SQLSTATEs: the database has just been dropped or closed."""
+_READ_ONLY = "25006"
+_OF_OWN_SESSION = ("28", "42501", "0A000", "22021", "22P05", _READ_ONLY)
+"""SQLSTATEs that say nothing of other clients: the agent's role is kept out, or names cannot be converted to UTF-8."""
+_DATABASE_WITHIN = Seconds(10.0)
 _MOST_LIBRARIES = 200
 _LIBRARIES = f"""
 SELECT probin FROM pg_proc WHERE oid >= 16384 AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
@@ -36,24 +41,26 @@ _EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname
 
 
 def try_database(
-    instance: Instance, name: str, deadline: Instant, session: Connection | None = None
+    instance: Instance, name: str, session: Connection | None = None
 ) -> tuple[Inspection | None, tuple[Failure, ...]]:
     """Opens a session in a database, unless the caller has just done so.
 
     Returns what `inspection.read_database` reads, if it could, and the failures.
     """
+    deadline = instance.after(_DATABASE_WITHIN)
     try:
         with ExitStack() as stack:
             conn = session or stack.enter_context(
-                connection.local(instance, "inspection", deadline, database=name, timeout=_WITHIN)
+                connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_WITHIN)
             )
             return inspection.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
     except (SessionRefused, QueryFailed) as error:
-        if error.sqlstate.startswith(_NOT_OF_CLIENTS):
+        if error.sqlstate.startswith(_GONE):
             return None, ()
         if error.sqlstate.startswith(_PASSING):
             raise
-        return None, (Failure(Trial.DATABASE, name, _said(error), error.sqlstate),)
+        trial = Trial.SKIPPED if error.sqlstate.startswith(_OF_OWN_SESSION) else Trial.DATABASE
+        return None, (Failure(trial, name, _said(error), error.sqlstate),)
 
 
 def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[Failure]:
@@ -83,12 +90,21 @@ def try_replication(instance: Instance, upstream: Upstream) -> Failure | None:
 
 
 def try_rewind(instance: Instance, upstream: Upstream) -> Failure | None:
-    """Logs in to another member as pg_rewind would, and checks the privileges that it needs."""
-    role, deadline = connection.rewind_role(instance), instance.after(_WITHIN)
+    """Logs in to another member as pg_rewind would, and checks the privileges that it needs.
+
+    Only a superuser can keep a login trigger from firing. For another role it fires, and is not allowed to write.
+    """
+    role = connection.rewind_role(instance)
+    deadline = instance.after(_WITHIN)
+    options = "-c default_transaction_read_only=on"
+    if role.username == instance.section.superuser.username:
+        options = f"{connection.superuser_options(instance)} {own_sessions.UNLOGGED}"
     try:
-        with connection.remote(instance, upstream, role, deadline) as conn:
+        with connection.remote(instance, upstream, role, deadline, options) as conn:
             roles.check_rewind(conn, deadline)
     except ServerError as error:
+        if _sqlstate(error) == _READ_ONLY:
+            return None
         if not _is_failure(error, upstream):
             raise
         hint = "" if _sqlstate(error) else error.hint

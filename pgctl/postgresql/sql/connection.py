@@ -20,7 +20,7 @@ from pgctl.config.sections import Credentials
 from pgctl.model import addresses, own_sessions
 from pgctl.model.server_config import Upstream
 from pgctl.model.values.poolers import Pooler
-from pgctl.postgresql import conninfo, listening, run
+from pgctl.postgresql import conninfo, files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
@@ -32,6 +32,10 @@ _SETTINGS = (
     f"-c search_path=pg_catalog -c datestyle=iso -c intervalstyle=postgres -c client_encoding=UTF8 {own_sessions.options()}"
 )
 """They override the settings of a database or role."""
+_POLLING = ("heartbeat", "probe", "inspection", "metrics", "activity", "wal")
+"""The purposes of the sessions that change nothing and recur. Their statements are kept out of the server's log."""
+_OPTION_REFUSED = ("42501", "42704")
+"""SQLSTATEs: the role is no superuser, or the server's version does not have the parameter."""
 _CANCELLED_WITHIN = Seconds(0.1)
 _CONNECT = 3.0
 """Seconds that connecting may take at most, however late the deadline."""
@@ -50,7 +54,8 @@ _HINTS = {
 _SQLSTATE = re.compile(r": +(?=[A-Z]*\d)([0-9A-Z]{5}): ")
 
 
-_DEFAULT, _VERBOSE = 1, 2
+_DEFAULT = 1
+_VERBOSE = 2
 """PQERRORS_DEFAULT and PQERRORS_VERBOSE."""
 _WAITS_FOR = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
 
@@ -117,7 +122,15 @@ def local(
     host = host or local_host(instance, socket=instance.options.use_unix_socket)
     keywords = {"host": host, "port": str(listening.read(instance).port)}
     keywords["dbname"] = database or instance.section.database
-    return _open(instance, instance.section.superuser, keywords, purpose, deadline, timeout)
+    options = f"{superuser_options(instance)} {own_sessions.UNLOGGED if purpose in _POLLING else ''}"
+    return _open(instance, instance.section.superuser, keywords, purpose, deadline, timeout, options)
+
+
+def superuser_options(instance: Instance) -> str:
+    """Returns libpq's `options` for the superuser, on a server of the same version as this one."""
+    with suppress(ServerError):
+        return own_sessions.options(files.known_major(instance.data_dir), superuser=True)
+    return ""
 
 
 def local_replication(instance: Instance, deadline: Instant) -> "Connection":
@@ -142,9 +155,9 @@ def rewind_role(instance: Instance) -> Credentials:
     return instance.section.rewind if instance.section.rewind.username else instance.section.superuser
 
 
-def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant) -> "Connection":
+def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant, options: str = "") -> "Connection":
     """A connection to another server's database as `role`. Raises ServerError."""
-    return _open(instance, role, {**_address(upstream), "dbname": upstream.database}, "rewind", deadline)
+    return _open(instance, role, {**_address(upstream), "dbname": upstream.database}, "rewind", deadline, options=options)
 
 
 def ask(
@@ -192,19 +205,24 @@ def _open(
     purpose: str,
     deadline: Instant,
     timeout: Seconds | None = None,
+    options: str = "",
 ) -> "Connection":
-    timeout_option = "" if timeout is None else f" -c statement_timeout={int(timeout * 1000)}"
+    """Logs in with pgctl's settings. It does without the further `options` if the server refuses them."""
+    settings = f"{_SETTINGS} {options} -c statement_timeout={int((timeout or 0) * 1000)}"
     keywords_with_role = {
         **role.options,
         **keywords,
         "krbsrvname": instance.options.krbsrvname,
         "application_name": f"pgctl {purpose}",
-        "options": f"{_SETTINGS}{timeout_option}"
-        if "replication" not in keywords
-        else "-c datestyle=iso -c client_encoding=UTF8",
+        "options": "-c datestyle=iso -c client_encoding=UTF8" if "replication" in keywords else settings,
     }
     with ExitStack() as stack:
-        conn = stack.enter_context(_first_host(instance, role, keywords_with_role, deadline))
+        try:
+            conn = stack.enter_context(_first_host(instance, role, keywords_with_role, deadline))
+        except SessionRefused as error:
+            if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in re.findall(r"(\S+)=", options)):
+                return _open(instance, role, keywords, purpose, deadline, timeout)
+            raise
         if "replication" not in keywords and (rest := own_sessions.rest(conn.server_version // 10000)):
             conn.rows(rest, None, deadline)
         stack.pop_all()
@@ -343,7 +361,8 @@ class Connection:
         """
         self.rows(command, None, deadline)
         try:
-            libpq, raw = _libpq(), ctypes.c_void_p(self._raw.pgconn_ptr)
+            libpq = _libpq()
+            raw = ctypes.c_void_p(self._raw.pgconn_ptr)
             sent = libpq.PQputCopyData(raw, message, len(message)) == 1 and libpq.PQflush(raw) == 0
         except (OSError, AttributeError) as error:
             raise ServerError("libpq cannot be called", detail=str(error)) from error
@@ -379,7 +398,8 @@ class Connection:
     def _finish(
         self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
     ) -> None:
-        poller, every = select.poll(), every or (self.cancelled and _CANCELLED_WITHIN)
+        poller = select.poll()
+        every = every or (self.cancelled and _CANCELLED_WITHIN)
         while events := _WAITS_FOR[self._raw.poll()]:
             left = deadline - self._clock.now()
             if left <= 0:
@@ -404,7 +424,8 @@ def _libpq() -> ctypes.PyDLL:
 
 def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str]) -> ServerError:
     """The error for a failed connection attempt. It names the server, which libpq does not always do."""
-    failure, host = _failure(error, "could not connect to the server"), keywords.get("host", "")
+    failure = _failure(error, "could not connect to the server")
+    host = keywords.get("host", "")
     if not isinstance(failure, SessionRefused) and host not in failure.detail:
         failure.detail = f'connection to server at "{host}", port {keywords.get("port")} failed: {failure.detail}'
     return failure

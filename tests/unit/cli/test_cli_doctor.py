@@ -338,6 +338,9 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path) -> None:
 def test_a_member_whose_trials_have_not_ended_is_asked_again(prod: FakeCluster) -> None:
     status, body = prod.agent("b").answers["GET", "/patroni"]
     failure = {"trial": "database", "target": "shop", "message": "FATAL: no such locale"}
-    own = iter(({"failed_trials": [], "trials_under_way": True}, {"failed_trials": [failure]}))
-    prod.agent("b").answers["GET", "/patroni"] = lambda _: (status, {**body, "pgctl": next(own)})
+    own = ({"failed_trials": [], "trials_under_way": True, "trials_left": left} for left in range(250, 0, -50))
+    prod.agent("b").answers["GET", "/patroni"] = lambda _: (
+        status,
+        {**body, "pgctl": next(own, {"failed_trials": [failure]})},
+    )
     assert found(prod)["database b"]["cause"] == "FATAL: no such locale"

@@ -184,3 +184,8 @@ def test_only_one_host_may_hold_the_virtual_address(holders, level):
     proxy = Proxy({name: f"192.0.2.{place}" for place, name in enumerate("abc", 1)}, "192.0.2.50")
     own = {name: {"holds_address": True} for name in holders}
     assert judge.judge(read(healthy(settings=Settings(proxy=proxy)), own=own)).level is level
+
+
+def test_databases_without_a_result_stop_a_switchover_unless_they_only_keep_the_agent_out():
+    assert dangers(b={"failed_trials": [], "untried_databases": 250}) == ("b has not tried 250 of its databases yet",)
+    assert dangers(a={"failed_trials": []}, b={"failed_trials": [{**LOCALE, "trial": "untried"}]}) == ()

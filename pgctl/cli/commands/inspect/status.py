@@ -33,14 +33,14 @@ def status(context: CommandContext, cluster: str | None, nagios: bool, interval:
 
 
 def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
-    reading = survey.read(context, context.scope(cluster), trials=once)
+    reading = survey.read(context, context.scope(cluster), trials=once, patience=0)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
 
 def _as_plugin(context: CommandContext, cluster: str | None) -> int:
     """A plugin reports its own errors too: on stdout, as unknown."""
     try:
-        reading = survey.read(context, context.scope(cluster))
+        reading = survey.read(context, context.scope(cluster), patience=0)
         verdict = judge.judge(reading)
         level, line = verdict.level, verdict_view.nagios(verdict.level, verdict.headline, verdict_view.members(reading))
     except PgctlError as error:

@@ -1,0 +1,57 @@
+"""A request has all databases tried, an idle round only a few, and one without a result never counts as passed."""
+
+import pytest
+
+from pgctl.agent.inspection.trial_runner import TrialRunner
+from pgctl.config.sections import PostgresSection
+from pgctl.model.inspection import Inspection
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import trials
+from pgctl.primitives.errors import ServerError
+from tests.unit.agent.fakes import FakeClock
+
+NAMES = tuple(f"db{number}" for number in range(300))
+
+
+class Server:
+    def __init__(self):
+        self.instance = Instance(PostgresSection("/nonexistent"), "prod", "a", FakeClock(), {})
+        self.runner = TrialRunner()
+        self.busy = ()
+
+    def try_database(self, instance, name, _session):
+        self.visited.append(name)
+        instance.clock.sleep(0.01)
+        if name in self.busy:
+            raise ServerError("too many clients")
+        return Inspection(), ()
+
+    def round(self):
+        self.visited = []
+        self.runner.try_databases(self.instance, NAMES, None)
+        return self.visited
+
+
+@pytest.fixture
+def server(monkeypatch):
+    server = Server()
+    monkeypatch.setattr(trials, "try_database", server.try_database)
+    return server
+
+
+def test_all_are_tried_at_first_and_on_request_and_else_once_in_sixty_rounds(server):
+    assert server.round() == list(NAMES)
+    assert [name for _ in range(60) for name in server.round()] == list(NAMES)
+    server.runner.request_all(server.instance.clock.now() + 3600)
+    assert len(server.runner.untried) == 300
+    assert server.round() == list(NAMES) and not server.runner.untried
+
+
+def test_a_busy_server_is_left_alone_and_the_rest_is_untried_until_the_next_round(server):
+    server.round()
+    server.busy = NAMES[50:]
+    server.runner.request_all(server.instance.clock.now())
+    assert (len(server.round()), len(server.runner.untried)) == (53, 250)
+    server.busy = NAMES[50:53]
+    server.round()
+    assert server.runner.untried == set(server.busy)
