@@ -5,6 +5,7 @@ import threading
 from pgctl.agent.inspection import examiner
 from pgctl.agent.inspection.examiner import Examiner
 from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
 from pgctl.agent.system import updates
 from pgctl.model import hazards, health
 from pgctl.model import inspection as inspections
@@ -45,6 +46,14 @@ class Inspector:
         """Whether this host had the virtual address at the last two polls. While it moves, two hosts may seem to."""
         services.published_state.renew_inspection = self._renew
         services.published_state.repeat_trials = self._repeat_trials
+
+    def tasks(self) -> list[Task]:
+        """Returns its tasks. The log has its own, because it must be read and truncated while trials take minutes."""
+        return [Task("inspection", self.poll, EVERY, delay=EVERY), Task("server log", self._read_log, EVERY, delay=EVERY)]
+
+    def _read_log(self) -> None:
+        if self._examiner.read_log(self._services.published_state.last_view):
+            self._publish()
 
     def poll(self) -> None:
         cluster = self._services.published_state.last_cluster

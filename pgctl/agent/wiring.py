@@ -234,7 +234,7 @@ class Agent:
         return [
             self._watcher.task,
             services.hosts.task(services.tasks.stopped),
-            Task("inspection", inspector.Inspector(services).poll, inspector.EVERY, delay=inspector.EVERY),
+            *inspector.Inspector(services).tasks(),
             self._notifier.task,
             analyzer.Analyzer(services).task,
             *removed_members.tasks(services),

@@ -37,7 +37,11 @@ OF_FEATURES = tuple(
 
 SUBSTITUTES = (
     (analyzer, "Analysis", lambda timeline: SimpleNamespace(proceed=_work, analyzed=0)),
-    (inspector, "Examiner", lambda services: SimpleNamespace(examine=nothing, renew_catalogs=nothing, findings=Inspection)),
+    (
+        inspector,
+        "Examiner",
+        lambda services: SimpleNamespace(examine=nothing, read_log=nothing, renew_catalogs=nothing, findings=Inspection),
+    ),
     (inspector, "updates", SimpleNamespace(installed_version=str, is_replaced=lambda pid: False)),
     (inspector, "net", SimpleNamespace(responds=lambda *_: True, accepts=lambda *_: True, is_own_address=lambda _: False)),
 )

@@ -17,13 +17,14 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import diagnosis, events, holdups, inspection, partner, quotes
+from pgctl.model import diagnosis, events, holdups, inspection, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
 from pgctl.model.member import Role
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import SyncMode
+from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 from pgctl.rest.schema import COMPATIBLE_VERSION
@@ -294,7 +295,7 @@ def _task(state: TaskState, now: Instant) -> dict[str, object]:
         "ended_ago_s": last and round(now - last.ended_at, 3),
         "took_s": last and round(last.ended_at - last.began_at, 3),
         "failures": last.failures if last else 0,
-        "error": quotes.clean(str(last.error)) if last and last.error else None,
+        "error": quoting.clean(str(last.error)) if last and last.error else None,
     }
 
 

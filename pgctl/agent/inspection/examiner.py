@@ -1,5 +1,6 @@
 """Runs the trials and the checks of soundness: each when it is due, or all at once for somebody who asks."""
 
+import threading
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -59,11 +60,12 @@ class _Schedule:
 
 
 class Examiner:
-    """One thread at a time may call `examine`. Any thread may call `findings` and `renew_catalogs`."""
+    """One thread at a time may call `examine`. Any thread may call the other methods."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
         self._log = LogWatch(services.server)
+        self._reading_log = threading.Lock()
         self._trials = TrialRunner()
         self._soundness = Soundness()
         self._quotes: tuple[Quote, ...] = ()
@@ -88,9 +90,17 @@ class Examiner:
             diagnosis=diagnosis._replace(quotes=self._quotes),
         )
 
+    def read_log(self, view: View) -> bool:
+        """Reads what is new in the server's log, and returns whether that changes the findings."""
+        with self._reading_log:
+            before = self._quotes
+            self._quotes = self._log.poll(view)
+            return self._quotes != before
+
     def examine(self, view: View, cluster: Cluster | None, *, everything: bool = False) -> None:
-        """Reads the log, and does what else is due."""
-        self._quotes = self._log.poll(view)
+        """Runs the trials and checks that are due."""
+        if everything:
+            self.read_log(view)
         if not is_askable(view):
             return
         self._soundness.check_edits(self._services.server, view)
@@ -136,7 +146,9 @@ class Examiner:
                 self._soundness.read_statistics(conn, deadline)
             self._trials.try_databases(instance, names, conn)
             self._has_tried = True
-        self._soundness.check_own_pages(instance, self._log.take_suspect_pages())
+        with self._reading_log:
+            suspects = self._log.take_suspect_pages()
+        self._soundness.check_own_pages(instance, suspects)
 
     def _try_others(self, view: View, others: list[Member]) -> None:
         """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""

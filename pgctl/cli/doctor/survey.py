@@ -33,6 +33,7 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
         if not trials or not slow:
             return reading
         urls = [(str(member.name), member.api_url or "") for member in cluster.members if member.name in slow]
+        context.print_status("waiting for the members to try their databases")
         for answer in context.client.after_trials(
             urls, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
         ):

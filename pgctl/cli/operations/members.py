@@ -102,6 +102,7 @@ def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStat
 
 def try_members(context: CommandContext, urls: Sequence[tuple[str, str]]) -> tuple[PeerStatus, ...]:
     """Has the members with these names and APIs repeat their trials, and returns their answers."""
+    context.print_status("waiting for the members to try their databases")
     return context.client.after_trials(urls, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
