@@ -138,8 +138,13 @@ def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster,
     assert "last" in rows(standby) and not main.writable("pg1")
     await_ready(main, standby)
 
+    succeeds(
+        standby, "edit-config", "--force", "-s", f"notify.heartbeat=http://127.0.0.1:{main.plan.nodes[0].rest_port}/health"
+    )
+    main.wait("the setting has arrived", lambda: "heartbeat" in main.raw_get("config"))
     succeeds(standby, "unpair", "--yes")
-    await_finding(main, "pair-link")
+    left = [json.loads(each.raw_get("config")).keys() & {"pair", "notify", "standby_cluster"} for each in (standby, main)]
+    assert left == [{"notify"}, {"standby_cluster"}]
 
 
 @pytest.mark.slow

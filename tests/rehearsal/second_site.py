@@ -82,6 +82,15 @@ def lose_site(stage, section):
     stage.play([command for command in section.commands if command.host in HOSTS])
 
 
+def pair_again(stage, section):
+    hosts.run("db1", "pgctl unpair --yes")
+    stage.await_commits()
+    stage.play(section.commands)
+    stage.await_healthy()
+    if len(stage.sites) != 2:
+        raise Failed("the clusters are not paired")
+
+
 def remove(stage, section):
     stage.play(section.commands)
     for host in STANDBY_HOSTS:
@@ -121,5 +130,6 @@ ORDER = {
     "switch-sites": switch,
     "lose-site": lose_site,
     None: procedures.as_printed,
+    "pair-again": pair_again,
     "remove-site": remove,
 }

@@ -21,6 +21,7 @@ from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair
 from pgctl.pair import networks
+from pgctl.pair.cli import pair_again
 from pgctl.pair.rules import following
 from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError, split_hint
 from pgctl.rest import schema
@@ -112,10 +113,11 @@ class _Standby(Origin):
         self._dry_run = dry_run
         self._entries: dict[tuple[str, ...], object] = {}
         """What goes into the agent's file, by its place."""
+        self._earlier_file: str | None = None
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
-        first_settings = json_values.fields(configuration.section(text or "", "bootstrap").get("dcs"))
-        if text and "standby_cluster" not in first_settings:
+        self._earlier_file = text
+        if text and not self._is_standby_cluster(text):
             raise ConfigError("this host has a cluster already", hint="`pgctl leave` takes it out of that.")
         if self._dry_run:
             self._context.print_message(f"{self._source} is not asked, so what comes from there is missing below.")
@@ -126,6 +128,15 @@ class _Standby(Origin):
     def _source_major(self) -> int:
         """Asks for the source's version of PostgreSQL, and changes nothing. Returns 0 if it does not say."""
         raise NotImplementedError
+
+    def _is_standby_cluster(self, text: str) -> bool:
+        """Returns what this host's cluster is now, or else what an interrupted run was to make."""
+        hosts.use_file_of_agent(self._context)
+        with suppress(PgctlError):
+            cluster = self._context.read_cluster(journal=False)
+            if cluster.config is not None:
+                return cluster.settings.standby_cluster is not None
+        return "standby_cluster" in json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
 
     def configure(self, member: Member, text: str) -> str:
         for place, value in self._entries.items():
@@ -164,6 +175,11 @@ class OfCluster(_Standby):
         self._context.print_message(f"{member.scope} is paired with {primary.cluster}, and has its settings and passwords.")
         return member._replace(bin_dir=_bin_dir(primary.version))
 
+    def finish(self) -> None:
+        if self._earlier_file:
+            hosts.wait_until_up(self._context, configuration.names(self._earlier_file)[1])
+            pair_again.run(self._context, self._source, self._token)
+
     def _take_files(self, member: Member) -> str:
         """Presents the token, and stores the CA and this host's certificate. Returns the other host's configuration."""
         layout = hosts.LAYOUT
@@ -189,7 +205,7 @@ class OfCluster(_Standby):
         """Has the primary cluster store its half of the pair. The token names the pair, so a second run finds it again."""
         api_url = f"https://{addresses.join(member.address, configuration.REST_PORT)}{schema.STATUS}"
         address = Address(api_url, addresses.postgres_url(member.address, member.port, "postgres"))
-        pair = Pair(ca.digest(self._token[1])[:16], member.scope, members={member.name: address})
+        pair = Pair(pair_again.pair_id(self._token), member.scope, members={member.name: address})
         body = {"action": "admit", "pair": pair_setting.to_mapping(pair), "network": networks.of_address(member.address)}
         url = f"https://{addresses.join(*contact.place_of(self._source))}"
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")

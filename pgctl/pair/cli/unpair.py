@@ -1,11 +1,18 @@
-"""`pgctl unpair`: end a pair, at this site."""
+"""`pgctl unpair`: end a pair."""
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
-from pgctl.model.values.pair import Step
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member, MemberName
+from pgctl.model.partner import Link
+from pgctl.model.values.pair import Address, Step
+from pgctl.pair import readiness
+from pgctl.pair.cli import roles
 from pgctl.primitives.errors import RequestRefused
+from pgctl.rest import schema
 
 
 @options.command("unpair", formatted=False)
@@ -14,8 +21,8 @@ from pgctl.primitives.errors import RequestRefused
 def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     """Forget the cluster at the other site.
 
-    A primary cluster drops the slot of its standby cluster, and no longer asks that before it accepts writes. A standby
-    cluster stays one, without a partner. The other site is not changed.
+    A primary cluster drops the slot of its standby cluster, and no longer asks that before it accepts writes. It also tells
+    the standby cluster, if that answers. A standby cluster stays one, without a partner.
     """
     found = context.read_cluster(cluster)
     pair = found.settings.pair
@@ -27,5 +34,31 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     context.print_message(f"Nothing will keep {found.scope} and {pair.partner} from both accepting writes.")
     if not force:
         prompt.confirm(f"Forget {pair.partner}?")
-    settings_operations.change(context, found, {"pair": None}, f"the end of the pair with {pair.partner}")
+    action = f"the end of the pair with {pair.partner}"
+    if not pair.is_primary:
+        settings_operations.change(context, found, _patch_for_standby(found), action)
+        context.print_message(f"{found.scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have.")
+        return
+    link = roles.read_link(context, found, pair)
+    settings_operations.change(context, found, {"pair": None}, action)
+    if not _tell_standby(context, found, link):
+        context.warn(f"{pair.partner} was not told, and reports this site as lost until you run `pgctl unpair` there")
     context.print_message(f"{found.scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts.")
+
+
+def _patch_for_standby(cluster: Cluster) -> dict[str, object]:
+    """Also removes the primary cluster's heartbeat, which a standby cluster without a partner would begin to send."""
+    notify = cluster.settings.notify
+    if notify is None or not notify.heartbeat:
+        return {"pair": None}
+    return {"pair": None, "notify": {"heartbeat": None} if notify.url or notify.command else None}
+
+
+def _tell_standby(context: CommandContext, cluster: Cluster, link: Link | None) -> bool:
+    """Returns whether the standby cluster has ended the pair too."""
+    if link is None or link.partner is None or readiness.is_broken(link) or link.partner.term != link.own.term:
+        return False
+    name = MemberName(link.partner.member)
+    member = Member(name, api_url=link.partner.members.get(name, Address()).api_url)
+    result = member_operations.call(context, member, "PATCH", schema.CONFIG, _patch_for_standby(cluster))
+    return result.outcome in member_operations.SUCCESSFUL
