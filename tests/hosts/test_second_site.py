@@ -1,4 +1,4 @@
-"""Plays docs/how-to/standby-clusters.md and move-a-database.md on two sites that are 30 ms apart, while two clients write.
+"""What test_rehearsal_sites.py leaves out: faults and refusals at two sites that are 30 ms apart, while two clients write.
 
 It logs the longest gap of each client in each procedure. SITE=1 gives each site one host, and leaves out the failovers.
 """
@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.hosts.machines import at_once, password_in
-from tests.hosts.shell import log, wait_for
+from tests.hosts.shell import PATIENCE, log, wait_for
 
 pytestmark = pytest.mark.only_ipv4("the delay between the sites is made for IPv4")
 
@@ -30,6 +30,7 @@ class Writer:
 
     def __init__(self, hosts, name, url):
         self.name = name
+        self.url = url
         self._file = hosts.directory / f"written-{name}"
         hosts.spawn(f"exec {sys.executable} tests/hosts/writers/writer.py '{url}' {name} >{self._file}")
 
@@ -83,7 +84,8 @@ def test_the_service_survives_the_loss_of_a_site(hosts):
     sites = Sites(hosts)
     at_once(lambda host: host.crash(), [host for host in hosts if host not in (*sites.east, *sites.west)])
     hosts.spawn(f"exec {sys.executable} tests/hosts/wan.py")
-    for step in (create, switch, fail_over_inside, lose_site, rotate, fall_far_behind, remove, restore):
+    with_prod_as_primary = (create, switch, switch_over_inside, fail_over_inside, lose_site)
+    for step in (*with_prod_as_primary, rotate, fall_far_behind, pair_again, remove, restore):
         step(sites)
 
 
@@ -129,6 +131,44 @@ def switch(sites):
             db1.run(f"pgctl switchover --to-cluster {target} --yes")
         sites.assert_no_loss(site)
         site[0].run("pgctl backup now")
+        sites.await_ready()
+        if site is sites.west:
+            cut_off_the_poolers(sites)
+
+
+@contextmanager
+def without_an_error(sites):
+    """A client of the poolers connects again for each row meanwhile, and must never fail."""
+    done = sites.hosts.directory / "done"
+    done.unlink(missing_ok=True)
+    insert = f"psql -qX '{sites.writers[0].url}' -c \"insert into rows values ('anew', 0)\""
+    client = sites.hosts.spawn(f"until [ -e {done} ]; do {insert} || exit; sleep 0.1; done; {insert}")
+    yield
+    done.touch()
+    assert client.wait(PATIENCE) == 0
+
+
+def cut_off_the_poolers(sites):
+    """The clients' strings name the standby site first."""
+    with sites.procedure("a broken link between the clients' proxies and the primary"):
+        sites.hosts.split()
+        for host in sites.east:
+            pooler = f"postgresql://shop@{host.endpoint(6432)}/shop?connect_timeout=2"
+            sites.hosts.client.eventually(f"psql -wX '{pooler}' 2>&1 | grep 'Connection refused'")
+        with without_an_error(sites):
+            assert sites.east[0].attempt("pgctl status --nagios").status == 2
+        sites.east[0].run("""python3 -c 'import urllib.request as web; web.urlopen("http://127.0.0.1:5003/health")' """)
+    sites.hosts.unite()
+    for host in sites.east:
+        host.eventually("systemctl is-active pgctl-pgbouncer")
+    sites.await_ready()
+
+
+def switch_over_inside(sites):
+    if _SIZE >= 3:
+        sites.east[0].await_synchronous_standby()
+        with sites.procedure("an ordinary switchover"), without_an_error(sites):
+            sites.east[0].run("pgctl switchover --yes")
         sites.await_ready()
 
 
@@ -196,6 +236,25 @@ def fall_far_behind(sites):
         host.run("test -e /var/lib/postgresql/data/not-cloned-again")
     standby_leader = sites.east[0].with_role("Standby Leader")  # any member may have won the leader race
     standby_leader.run("grep -h -m 2 'restored log file' /var/log/postgresql/postgresql-prod-*.log")
+
+
+def pair_again(sites):
+    """The standby cluster is given up while it is cut off, so it keeps its record. Its hosts began as the primary site."""
+    primary = sites.west[0]
+    standby = sites.east[-1]
+    sites.hosts.split()
+    assert "prod was not told" in primary.run("pgctl unpair --yes 2>&1")
+    sites.hosts.unite()
+    line = f"{primary.run('pgctl token new --standby-cluster')} --yes"
+    primary.refuses(line, "has a cluster already")
+    assert "receives its WAL" in standby.run(line)
+    standby.run("systemctl stop pgctl-agent etcd")  # as after an interrupted run
+    assert "receives its WAL" in standby.run(line)
+    sites.await_ready()
+    primary.run("pgctl unpair --yes")
+    standby.refuses(line, "token")
+    standby.run(f"{primary.run('pgctl token new --standby-cluster')} --yes")
+    sites.await_ready()
 
 
 def remove(sites):

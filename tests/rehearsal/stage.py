@@ -134,8 +134,7 @@ class Stage:
         def healthy(site):
             status = json.loads(hosts.run(site[0], "pgctl status -f json 2>/dev/null"))
             states = sorted(each["state"] for each in status["members"])
-            leader_state = "running" if site == self.sites[0] else "streaming"
-            if status["level"] != "healthy" or states != [leader_state, "streaming", "streaming"]:
+            if status["level"] != "healthy" or states != ["running", "streaming", "streaming"]:
                 raise Failed(f"{status['summary']} {states}")
             return True
 
