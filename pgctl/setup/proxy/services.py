@@ -128,7 +128,7 @@ def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...
     """Returns the units that were started or reloaded. Raises PgctlError; the programs before the failed one run."""
     wanted = programs.wanted(proxy)
     stop([program for program in programs.ALL if program not in wanted], layout)
-    certificate = certify(proxy, site.name, layout, now)
+    certificate = certify(proxy, site, layout, now)
     changed = _load("pgctl-agent", (), certificate, [systemctl("try-reload-or-restart", "pgctl-agent")], layout)
     for program in wanted:
         missing = {} if _is_installed(program.name) else {program.name: None}
@@ -153,9 +153,13 @@ def control_pooler(verb: str) -> None:
     host.run(("systemctl", verb, "--no-block", PGBOUNCER.unit), timeout=10, root=True)
 
 
-def certify(proxy: Proxy, name: str, layout: Layout, now: Wall) -> str:
-    """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster."""
-    return renewal.cover(layout, name, (*proxy.entries, *proxy.names), now)
+def certify(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> str:
+    """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster.
+
+    The proxies of a paired cluster lead to this host's server too, whenever that is the primary.
+    """
+    partner = site.settings.pair.proxy if site.settings.pair else Proxy()
+    return renewal.cover(layout, site.name, (*proxy.entries, *proxy.names, *partner.entries, *partner.names), now)
 
 
 def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step], layout: Layout) -> tuple[str, ...]:

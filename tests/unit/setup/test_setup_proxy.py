@@ -7,7 +7,9 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.model import settings
+from pgctl.model.settings import Settings
 from pgctl.model.values import proxy as proxy_setting
+from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, defaults, host
@@ -142,11 +144,17 @@ def layout(tmp_path):
 
 def test_the_certificate_gains_the_names_that_clients_use_once_and_loses_none(layout):
     proxy = THREE._replace(names=("db.example.org",))
-    certificate = services.certify(proxy, "db2", layout, Wall(2e9))
+    certificate = services.certify(proxy, SITE, layout, Wall(2e9))
     assert {"db2", "192.0.2.2", "198.51.100.2", "192.0.2.50", "db.example.org"} < set(ca.names_in(certificate))
     assert "192.0.2.1" not in ca.names_in(certificate)
-    assert services.certify(proxy, "db2", layout, Wall(2e9 + 9)) == certificate == host.text_of(layout.certificate)
-    assert "192.0.2.1" in ca.names_in(services.certify(proxy._replace(virtual_address=""), "db2", layout, Wall(2e9)))
+    assert services.certify(proxy, SITE, layout, Wall(2e9 + 9)) == certificate == host.text_of(layout.certificate)
+    assert "192.0.2.1" in ca.names_in(services.certify(proxy._replace(virtual_address=""), SITE, layout, Wall(2e9)))
+
+
+def test_the_certificate_is_valid_for_clients_that_come_through_the_other_site(layout):
+    pair = Pair("id", "prod-dr", proxy=Proxy({"dr1": "203.0.113.1"}, names=("dr.example.org",)))
+    certificate = services.certify(THREE, SITE._replace(settings=Settings(pair=pair)), layout, Wall(2e9))
+    assert {"203.0.113.1", "dr.example.org"} < set(ca.names_in(certificate))
 
 
 def test_each_connection_to_a_member_has_its_own_user_timeout(layout):
