@@ -248,7 +248,7 @@ def pair_again(sites):
     line = f"{primary.run('pgctl token new --standby-cluster')} --yes"
     primary.refuses(line, "has a cluster already")
     assert "receives its WAL" in standby.run(line)
-    standby.run("systemctl stop pgctl-agent etcd")  # as after an interrupted run
+    standby.run("systemctl stop pgctl-agent pgctl-etcd")  # as after an interrupted run
     assert "receives its WAL" in standby.run(line)
     sites.await_ready()
     primary.run("pgctl unpair --yes")

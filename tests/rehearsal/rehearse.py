@@ -32,6 +32,8 @@ def perform(stage, procedure):
         stage.judge(section, outcome)
         if stage.noted("passphrase") and restores.read_history(stage) != history:
             outcome.restored = restores.check(stage)
+        if max(outcome.gaps, default=0) > section.gap:  # last, so that a busy machine hides no other failure
+            raise Failed(f"{max(outcome.gaps):.1f} s without a commit, where the page says {section.gap:g}")
     except Failed as error:
         print(f"FAILED: {error}")
         result = f"FAILED: {str(error).splitlines()[0]}"

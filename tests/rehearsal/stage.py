@@ -185,7 +185,7 @@ class Stage:
         wait_for(f"the alerts {', '.join(wanted)}", lambda: wanted <= {each["event"] for each in self.alerts()}, 90)
 
     def judge(self, section, outcome):
-        """Fills in the outcome. Raises Failed if it is not what the section has announced."""
+        """Fills in the outcome. Raises Failed if its rows or alerts are not what the section has announced."""
         self.await_healthy()
         self.await_commits()
         self.await_alerts(section)
@@ -201,8 +201,6 @@ class Stage:
         counted = [each for each in outcome.alerts if f"{each}?" not in section.alerts]
         if lost and min(lost) < self.may_lose_since:
             raise Failed(f"{len(lost)} acknowledged rows are lost, the first from {time.ctime(min(lost))}")
-        if max(outcome.gaps, default=0) > section.gap:
-            raise Failed(f"{max(outcome.gaps):.1f} s without a commit, where the page says {section.gap:g}")
         if surplus := [each for each in counted if counted.count(each) > section.alerts.count(each)]:
             raise Failed(f"these alerts were not expected: {', '.join(surplus)}")
         if self.writers and hosts.sql("db1", "SELECT count(*) FROM orders") != "1000":
