@@ -10,6 +10,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.config import machine
 from pgctl.dcs.store import Applied
 from pgctl.model import settings
+from pgctl.model.config_owners import Change
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
@@ -114,7 +115,7 @@ class FormerService:
         while context.clock.now() < deadline:
             cluster = context.read_cluster(journal=False)
             store = context.store(cluster.scope)
-            if isinstance(store.write_config(document, expect=cluster.revision("config"), budget=context.budget()), Applied):
+            if isinstance(store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget()), Applied):
                 return
         raise OutcomeUnknown("the former settings could not be written", hint="Run the same command again.")
 

@@ -67,4 +67,4 @@ def test_only_the_loop_writes_without_asking_for_the_owners():
     """Its documents are the protocol's, have passed `permitted`, or fill an empty DCS."""
     unchecked = re.compile(r"(?<!cluster_documents)\.write_config\(")
     writers = {path.name for path in Path(pgctl.__file__).parent.rglob("*.py") if unchecked.search(path.read_text())}
-    assert writers == {"cluster_store.py", "store_writes.py", "former_service.py"}
+    assert writers == {"cluster_store.py", "store_writes.py"}

@@ -37,7 +37,7 @@ def restore(tmp_path, monkeypatch):
 
     def run(*, stored=True, copy=False, wanted=None):
         context = Mock(**{"clock.now.return_value": 0, "deadline.return_value": 1})
-        write = context.store().write_config
+        write = context.store().change_config
         write.return_value = Mock(spec=Applied)
         sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p") if stored else ""
         former = FormerService(context, sealed, "p", {}, copy=copy)
@@ -46,7 +46,7 @@ def restore(tmp_path, monkeypatch):
         text = former.configure(configuration.agent_file(member, layout, lambda: "fresh"))
         host.Worker(layout).run(former.steps(ca.create(layout), shown=False))
         report = "\n".join(former.finish(tmp_path, text))
-        return text, Path(layout.ca_key).read_text(), write.call_args.args[0], report
+        return text, Path(layout.ca_key).read_text(), write.call_args.args[1], report
 
     return run
 
