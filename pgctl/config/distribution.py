@@ -64,7 +64,7 @@ class System(NamedTuple):
 
 def read(etc: Path = Path("/etc")) -> System:
     """Returns the system of this host."""
-    fields = dict(re.findall(r"""(?m)^(\w+)=["']?([^"'\n]*)""", _text(etc / "os-release")))
+    fields = dict(re.findall(r"""(?m)^(\w+)=["']?([^"'\n]*?)["']?[ \t]*$""", _text(etc / "os-release")))
     name = fields.get("ID", "linux")
     version = fields.get("VERSION_ID", "")
     families = {family.value: family for family in Family} | {"ubuntu": Family.DEBIAN}

@@ -34,7 +34,7 @@ class Newcomer(NamedTuple):
 def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> str:
     """Presents the token to a member, writes the certificates, and returns this host's configuration. Raises PgctlError."""
     worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
-    worker.run([*plan.keep_foreign_files(here), ca.request_certificate(layout, name)])
+    worker.run([ca.request_certificate(layout, name)])
     known = contact.find_ca(member, fingerprint)
     worker.run([File(layout.ca_certificate, known, 0o644)])
     request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness, here.addresses)

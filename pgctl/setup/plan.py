@@ -38,14 +38,13 @@ KillSignal=SIGINT
 """
 
 
-def keep_foreign_files(host: Host) -> tuple[Step, ...]:
-    """Returns the steps that come before any file is written."""
-    return tuple(map(Keep, host.foreign_files))
+def begin(host: Host) -> tuple[Step, ...]:
+    """Returns the steps that precede the first key or certificate. After them `pgctl leave` can undo any run."""
+    return (*host.installation_steps, *map(Keep, host.foreign_files))
 
 
 def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
-    """Yields the steps that every member begins with. They precede the agent's file, which claims the data directory."""
-    yield from host.installation_steps
+    """Yields the steps that make room for a member. They precede the agent's file, which claims the data directory."""
     if needs.data_dir and not host.logs.exists:
         yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOGS), root=True)
     if needs.data_dir and not host.is_member:

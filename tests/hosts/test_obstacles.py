@@ -78,6 +78,12 @@ def set_up_despite_everything(host):
 
     log.info("the clients of a later version are not taken for a server, and the log's directory is created")
     host.run("rm -r /var/log/postgresql")
+    initdb = host.run(f"echo {BIN}/initdb")
+    imitate(host, "failing", "sleep 3; echo 'initdb: error: no such locale' >&2; exit 1")
+    host.run(f"mv {initdb} . && mv /usr/local/bin/failing {initdb}")
+    host.refuses(setup, "the server could not be created: .*no such locale")
+    host.run(f"mv initdb {initdb}")
+    host.eventually(f"ls {_DATA}/PG_VERSION")  # the agent keeps trying
     output = host.run(setup)
     host.run("rm -r /usr/lib/postgresql/99")
     host.run(f"grep 'ready to accept' /var/log/postgresql/* && ls {_DATA}.before-pgctl/PG_VERSION")

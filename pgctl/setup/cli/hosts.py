@@ -16,7 +16,7 @@ from pgctl.config.layout import Layout
 from pgctl.model import addresses, health
 from pgctl.model.member import State
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, split_hint
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count
 from pgctl.setup import admission, ca, configuration, etcd_members, host, obstacles
@@ -137,6 +137,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
     """
     deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
     failure = ""
+    saw_bootstrap = False  # an earlier attempt may have failed for a reason that is gone
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
@@ -154,8 +155,14 @@ def wait_until_up(context: CommandContext, name: str) -> None:
             return
         (explanation,) = member_operations.explain(context, member)
         last_job = json_values.fields(explanation.get("job"))
+        is_bootstrap = last_job.get("name") == "bootstrap"
         if last_job.get("ended") and not last_job.get("ok"):
-            failure = f"{last_job.get('name')}: {last_job.get('progress')}"
+            failure, hint = split_hint(str(last_job.get("progress")))
+            if saw_bootstrap and is_bootstrap:
+                hint = f"{hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
+                raise PgctlError("the server could not be created", detail=failure, hint=hint)
+        else:
+            saw_bootstrap |= is_bootstrap
         job = member_operations.job(explanation)
         context.print_status(job or "")
         if (progress := (job, member.replay_lsn or member.xlog_location)) not in reached:

@@ -11,7 +11,7 @@ _RPMS = "install postgresql17-server postgresql17-contrib etcd"
 @pytest.mark.parametrize(
     ("os_release", "redhat_release", "command"),
     [
-        ("ID=debian", "", "apt install postgresql-17 etcd-server"),
+        ("ID=debian ", "", "apt install postgresql-17 etcd-server"),
         ("ID=linuxmint\r\nID_LIKE=ubuntu\r\n", "", "apt install postgresql-17 etcd-server"),
         ('ID="rocky"\nID_LIKE="rhel fedora"\nVERSION_ID="10.1"', "", f"dnf --enablerepo=pgdg-rhel10-extras {_RPMS}"),
         ('ID="ol"\nID_LIKE="fedora"', "Red Hat release 9.6 (Plow)", f"dnf --enablerepo=pgdg-rhel9-extras {_RPMS}"),

@@ -104,7 +104,9 @@ def join(
     )
     found, steps = _plan(here, told or Needs(etcd=witness), new, member, ignored)
     if dry_run:
-        _print_plan(context, new, member, placed, (*plan.keep_foreign_files(here), *steps))
+        _print_plan(context, new, member, placed, (*plan.begin(here), *steps))
+        if told is None:
+            context.warn(f"{member} runs an earlier release, so data, ports and programs are checked only in the real run")
         hosts.end_dry_run(context, found)
         return
     hosts.refuse(found)
@@ -113,6 +115,7 @@ def join(
         prompt.confirm(f"This host becomes {what}{new.name}, at {own}. Continue?", hint="Use --yes to skip the question.")
 
     context.if_interrupted = _CONTINUE
+    host.Worker(layout).run(plan.begin(here))
     if text is None:
         text = next_host.take_files(member, shown, new, here, layout, context.clock)
         if told is None:  # a member of an earlier release shows its configuration only to a host that it has admitted

@@ -115,14 +115,14 @@ def setup(
         found += first_host.obstacles_in_store(context, member.store)
     if of_origin or not dry_run:
         hosts.refuse(found)
+    if ask and not text:
+        first_host.confirm(member, adopts=needs.adopts)
 
+    if not dry_run:
+        host.Worker(hosts.LAYOUT).run(plan.begin(here))  # before the origin, which may write certificates
     if text:
         text = configuration.without_secrets(text) if dry_run else text
     else:
-        if ask:
-            first_host.confirm(member, adopts=needs.adopts)
-        if not dry_run:
-            host.Worker(hosts.LAYOUT).run(plan.keep_foreign_files(here))  # the origin may write certificates
         member = origin.member(member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks)))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
@@ -132,7 +132,7 @@ def setup(
         steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
         later = (*proxies.planned(front, text), *_fast_failover(context, fast_failover))
-        hosts.print_steps(context, (*plan.keep_foreign_files(here), *steps, *later))
+        hosts.print_steps(context, (*plan.begin(here), *steps, *later))
         hosts.end_dry_run(context, found)
         return
 
