@@ -8,6 +8,7 @@ terminal or logs. A rejected compare-and-set is not an error but a value: see `d
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
+from typing import NamedTuple
 
 _BEFORE_HINT = "  hint: "
 """Separates an error from its hint where both are sent or stored as one line. Members of every release rely on it."""
@@ -23,6 +24,28 @@ class ExitCode(IntEnum):
     DCS_UNREACHABLE = 4  # the DCS did not answer
 
 
+class Failure(NamedTuple):
+    """The words of an error, as a value that can be stored and sent."""
+
+    message: str
+    detail: str = ""
+    hint: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.message}: {self.detail}" if self.detail else self.message
+
+    @property
+    def line(self) -> str:
+        """All of it as one line, for logs and for earlier releases."""
+        return f"{self}{_BEFORE_HINT}{self.hint}" if self.hint else str(self)
+
+    @classmethod
+    def parse(cls, line: str) -> "Failure":
+        """Reverses `line`, where a document or an answer has nothing else. The detail stays a part of the message."""
+        message, _, hint = line.partition(_BEFORE_HINT)
+        return cls(message, hint=hint)
+
+
 class PgctlError(Exception):
     """The root of the family; `exit_code` is the status with which a program exits because of it."""
 
@@ -35,12 +58,16 @@ class PgctlError(Exception):
         self.hint = hint
 
     def __str__(self) -> str:
-        return f"{self.message}: {self.detail}" if self.detail else self.message
+        return str(self.failure)
+
+    @property
+    def failure(self) -> Failure:
+        return Failure(self.message, self.detail, self.hint)
 
     @property
     def with_hint(self) -> str:
         """All of it as one line, for logs and for other members."""
-        return f"{self}{_BEFORE_HINT}{self.hint}" if self.hint else str(self)
+        return self.failure.line
 
 
 def split_hint(line: str) -> tuple[str, str]:
