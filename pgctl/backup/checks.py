@@ -81,7 +81,7 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             yield Fact(ordinal.about(gap), evidence, remedy)
         if state.restore_options and not state.displaced_by:
             yield _plain_restore(state, ordinal)
-        for name, _, why in (each.partition(": ") for each in state.member_errors):
+        for name, why in state.member_errors.items():
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
             yield Fact(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
         unchecked = reading.now.timestamp() - state.checked_at

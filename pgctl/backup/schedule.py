@@ -197,12 +197,8 @@ def without_repository(state: RepositoryState) -> RepositoryState:
 
 
 def with_member_error(state: RepositoryState, member: str, error: str) -> RepositoryState:
-    others = (each for each in state.member_errors if each.partition(": ")[0] != member)
-    return state._replace(member_errors=tuple(sorted((*others, *([f"{member}: {error}"] if error else ())))))
-
-
-def has_error(state: RepositoryState, member: str) -> bool:
-    return with_member_error(state, member, "") != state
+    errors = {**state.member_errors, member: error}
+    return state._replace(member_errors={name: why for name, why in errors.items() if why})
 
 
 def takes_over(cluster: Cluster, stored: str, own: str) -> bool:

@@ -3,8 +3,9 @@
 Times are seconds since 1970, and 0 means never. Nothing in it is secret.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from enum import StrEnum
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.values import json_values
@@ -83,8 +84,8 @@ class RepositoryState(NamedTuple):
     """Earlier holes, which a later backup has passed."""
     repository_error: str = ""
     archiving_error: str = ""
-    member_errors: tuple[str, ...] = ()
-    """`NAME: why` for each standby that could not use the repository if it became the leader."""
+    member_errors: Mapping[str, str] = MappingProxyType({})
+    """Why a standby could not use the repository if it became the leader, by its name. Stored as a list of `NAME: why`."""
     running: Run | None = None
     """The backup under way. One that a failover has cut short stays here until the next leader repeats it."""
     last_attempt: Run | None = None
@@ -120,6 +121,10 @@ class RepositoryState(NamedTuple):
     restore_set: str = ""
     restore_timeline: int = 0
     """The backup and the timeline that pgBackRest must be told, because its defaults would take another history's."""
+
+    @property
+    def member_error_lines(self) -> tuple[str, ...]:
+        return tuple(sorted(f"{name}: {why}" for name, why in self.member_errors.items()))
 
     @property
     def restorable(self) -> tuple[float, float]:
@@ -178,7 +183,8 @@ def read_repository(value: object) -> RepositoryState:
     """Reads the fields of one repository. Never raises."""
     document = json_values.fields(value)
     runs = {name: json_values.record(Run, document[name]) for name in _RUNS if json_values.mapping(document.get(name))}
-    return json_values.record(RepositoryState, document, **runs)
+    lines = (line.partition(": ") for line in json_values.texts(document.get("member_errors")))
+    return json_values.record(RepositoryState, document, member_errors={name: why for name, _, why in lines}, **runs)
 
 
 def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
@@ -186,7 +192,10 @@ def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
     if isinstance(value, BackupState):
         second = to_mapping(value.second)
         return to_mapping(value.first) | ({"second": second} if second else {})
-    return {name: to_mapping(each) if isinstance(each, Run) else each for name, each in value._asdict().items() if each}
+    fields = value._asdict()
+    if isinstance(value, RepositoryState):
+        fields["member_errors"] = value.member_error_lines
+    return {name: to_mapping(each) if isinstance(each, Run) else each for name, each in fields.items() if each}
 
 
 def pgbackrest_needed(installed: str, major: int) -> str | None:

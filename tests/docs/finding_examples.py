@@ -183,7 +183,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         read(member("db1", archive_problems=("there is no base backup",))),
     ),
     "backup-key": (backups("azure://backups/prod", key_expires_at=read().now.timestamp() + 2 * 86400),),
-    "backup-risk": (backups(member_errors=("db3: pgbackrest is not installed",)),),
+    "backup-risk": (backups(member_errors={"db3": "pgbackrest is not installed"}),),
     "no-backups": (read(),),
     "login": (
         host(

@@ -75,7 +75,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
             return state
         if error and error != state.repository_error:
             log.error("%s", handle.ordinal.about(error))
-        present = tuple(each for each in state.member_errors if view.cluster.member(each.partition(": ")[0]) is not None)
+        present = {name: why for name, why in state.member_errors.items() if view.cluster.member(name) is not None}
         state = state._replace(
             repository=handle.location(view),
             configuration=state.configuration or digest,  # after a loss of the DCS
@@ -146,7 +146,7 @@ class Checks:
                 self._ask_for_keys(view)
             if now - self._since < CHECK_SOON:  # they are on their way
                 return BUSY_EVERY
-        unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else schedule.has_error(state, view.me)
+        unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else view.me in state.member_errors
         is_due = unsettled or self._has_news or now - self._checked >= _CHECK_EVERY
         if now - self._checked >= CHECK_SOON and (is_due or (primary and self._stalled())):
             self._has_news = False

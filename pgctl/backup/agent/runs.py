@@ -172,7 +172,7 @@ class Runs:
         def change(state: RepositoryState) -> RepositoryState:
             if cut_short or isinstance(failure, replay.NewTablespace):
                 return schedule.postpone_test(state, run, backup="" if cut_short else INCREMENTAL)
-            if failure is not None and (isinstance(failure, replay.Declined) or schedule.has_error(state, view.me)):
+            if failure is not None and (isinstance(failure, replay.Declined) or view.me in state.member_errors):
                 return schedule.decline_test(state, run, schedule.testers(cluster))
             return schedule.end_test(state, run)
 

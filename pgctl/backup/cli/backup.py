@@ -85,7 +85,7 @@ def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run]]) -> Comma
         shown += [""] if shown else []
         shown += [f"{name + ':':<19}{text}" for name, text in _summary(one, ordinal)]
         shown += [_table(backups_in)] if backups_in else []
-        warnings += map(ordinal.about, (*(f"before the last backup {each}" for each in one.gaps), *one.member_errors))
+        warnings += map(ordinal.about, (*(f"before the last backup {each}" for each in one.gaps), *one.member_error_lines))
     code = ExitCode.FAILED if problems else ExitCode.DONE
     return CommandOutput(tuple(shown), _table(listed[Ordinal.FIRST]), value, tuple(warnings), code)
 

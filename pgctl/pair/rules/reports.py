@@ -93,8 +93,8 @@ def obstacle(view: View, pair: Pair) -> str | None:
         return f"the replay on {view.me} hangs"
     if view.host.watchdog_error:
         return f"{view.me} has no working watchdog, which it requires"
-    errors = (error for error in cluster.backup.first.member_errors if error.partition(": ")[0] == view.me)
-    return next((f"backups would fail on {error}" for error in errors), None)
+    error = cluster.backup.first.member_errors.get(view.me)
+    return f"backups would fail on {view.me}: {error}" if error else None
 
 
 def after_partner(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
