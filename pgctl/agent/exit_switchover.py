@@ -16,9 +16,10 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.types.jobs import Stop
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import BY_AGENT_EXIT
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations
 
 log = logging.getLogger(__name__)
 
@@ -65,19 +66,9 @@ class ExitSwitchover:
         last = self._services.published_state.read().view.last_read
         at_risk = last is None or any(member.unready_slots for member in last.members)
         hazard = last is None or any(member.hazard for member in last.members)
-        allowed = {key: True for key, needed in (("allow_slot_loss", at_risk), ("allow_hazard", hazard)) if needed}
-        self._services.command_queue.put(
-            Command(
-                "POST",
-                schema.SWITCHOVER,
-                {},
-                {"leader": self._services.name, **allowed},
-                "switchover",
-                self._on_reply,
-                Instant(math.inf),
-                requested_by=REQUESTED_BY,
-            )
-        )
+        request = FailoverRequest(self._services.name, allow_slot_loss=at_risk, allow_hazard=hazard)
+        command = Command(operations.SWITCHOVER, request, self._on_reply, Instant(math.inf), REQUESTED_BY)
+        self._services.command_queue.put(command)
         return Instant(now + LONGEST)
 
     def _possible(self) -> bool:

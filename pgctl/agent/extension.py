@@ -3,12 +3,10 @@
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from pgctl.agent.api.validation.request import Routes
-from pgctl.agent.commands.execute import Act
+from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.agent.workers.job_kinds.table import JobFunctions
-from pgctl.agent.workers.long_commands import Answer
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.server.state import Completion
 
@@ -18,11 +16,8 @@ class Extension:
     """The agent's part of one feature, or of all of them (`combined`)."""
 
     jobs: JobFunctions = field(default_factory=dict)
-    routes: Routes = field(default_factory=dict)
-    commands: Mapping[str, Act] = field(default_factory=dict)
-    """By `Route.act`. They run in the loop's thread, between two cycles."""
-    long_commands: Mapping[str, Answer] = field(default_factory=dict)
-    """By path. They run in threads of their own, once a command has called `begin_long`."""
+    handlers: Handlers = ()
+    """Of those with the same method and path, the first whose verb a request has is taken."""
     probes: tuple[Completion, ...] = ()
     cleanups: tuple[Callable[[Instance], object], ...] = ()
     """They repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
@@ -38,9 +33,7 @@ def combined(extensions: Iterable[Extension]) -> Extension:
     for each in extensions:
         both = Extension(
             {**both.jobs, **each.jobs},
-            {**both.routes, **each.routes},
-            {**both.commands, **each.commands},
-            {**both.long_commands, **each.long_commands},
+            (*both.handlers, *each.handlers),
             both.probes + each.probes,
             both.cleanups + each.cleanups,
             both.tasks + each.tasks,

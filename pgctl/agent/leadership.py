@@ -30,7 +30,7 @@ from pgctl.model.cluster import Leader
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
 
 log = logging.getLogger(__name__)
@@ -193,8 +193,7 @@ def end_isolated(services: Services, settings: Settings) -> None:
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
     """Asks all members in parallel to promise not to take over. Only status 200 with the body `Accepted` is a promise."""
     sent_at = services.clock.now()
-    body = failsafe.write(request.ping)
-    calls = [ApiCall(name, url, "POST", schema.FAILSAFE, body) for name, url in request.members]
+    calls = [ApiCall.of(name, url, operations.PROMISE, failsafe.write(request.ping)) for name, url in request.members]
     accepted = []
     refused = []
     for result in services.client.call_all(calls, budget=budget):

@@ -1,12 +1,10 @@
 """Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
 
 import logging
-from collections.abc import Mapping
 from contextlib import closing
 
 from pgctl.agent.api import overview
 from pgctl.agent.api.members import NO_ANSWERS, Members
-from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
@@ -17,6 +15,7 @@ from pgctl.primitives import net
 from pgctl.primitives.errors import NoReply, NotSent, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
+from pgctl.rest.operations import Notified
 from pgctl.verdict import alerts, heartbeat, receivers
 from pgctl.verdict.alerts import Alert, Alerting
 from pgctl.verdict.reading import Reading, own_fields
@@ -91,7 +90,7 @@ class Notifier:
                 self._state = alerts.failed(self._state, str(error), services.clock.now())
                 log.warning("an alert was not delivered, and will be tried again  event=%s why=%s", alert.kind, error)
 
-    def test(self, _services: SharedServices, _command: Command) -> Mapping[str, object]:
+    def test(self) -> Notified:
         """Sends a test alert the way a real one goes, and returns what the receivers answered. Raises PgctlError."""
         services = self._services
         target = services.published_state.last_view.settings.notify
@@ -106,7 +105,7 @@ class Notifier:
         self._state = self._state._replace(failure="", retry_at=0.0)
         self._beat_failure = ""
         self._publish(target)
-        return {"sent": True, "answers": answers}
+        return Notified(answers=tuple(answers))
 
     def _sender_is_calm(self) -> bool:
         answer = self._ask(alerts.relied_on(self._state))

@@ -14,8 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, inspector, leadership, reload, shutdown, this_host
-from pgctl.agent.api.validation.table import ROUTES
+from pgctl.agent import exit_switchover, extension, handlers, inspector, leadership, reload, shutdown, this_host
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
@@ -30,7 +29,7 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import analyzer, prewarm, reinit_check, removed_members, stop_server
+from pgctl.agent.workers import analyzer, prewarm, removed_members
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -101,28 +100,19 @@ class Agent:
         server, store = services.server, services.store
         self.driver = Driver(services, settings)
         self._notifier = Notifier(services)
-        self._long_commands = LongCommands(
-            services,
-            {
-                schema.NOTIFY: self._notifier.test,
-                schema.STOP: stop_server.stop,
-                schema.PREWARM: prewarm.read_pages,
-                schema.REINITIALIZE_CHECK: reinit_check.check,
-                **extensions.long_commands,
-            },
-        )
+        all_handlers = (*handlers.of_core(self._notifier.test), *extensions.handlers)
         self._executor = CommandExecutor(
             services,
             self.reload,
             lambda section: self.driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
-            self._long_commands.begin,
+            LongCommands(services).begin,
+            all_handlers,
             lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
-            extensions.commands,
             lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.needs_restart, patch)),
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)
-        self._rest = platform.rest_server(configuration.rest, services, routes={**ROUTES, **extensions.routes})
+        self._rest = platform.rest_server(configuration.rest, services, handlers=all_handlers)
         self.loop = Loop(services, self.driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
     def _ask_member(self, name: str) -> PeerStatus:

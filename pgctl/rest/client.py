@@ -10,20 +10,23 @@ few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
 from pgctl.model import addresses, api_answers, inspection
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
-from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent, OutcomeUnknown, PeerError
+from pgctl.primitives.errors import CertificateRefused, ConfigError, Failure, NoReply, NotSent, OutcomeUnknown, PeerError
 from pgctl.primitives.net import Http, Response, Tls, basic, json_body
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import certificates, schema
+from pgctl.rest.operation import A, Operation, Q
 
 _ANSWER_LIMIT = 16 * 1024**2
 _CERTIFICATE_HAS_EXPIRED = 10
@@ -44,6 +47,10 @@ class ApiCall:
     requester: str = ""
     """The user who asks, in place of the client's own name."""
     is_poll: bool = False
+
+    @classmethod
+    def of(cls, name: str, api_url: str | None, operation: Operation[Q, Any], request: Q) -> "ApiCall":
+        return cls(name, api_url or "", operation.method, operation.path, operation.write_request(request))
 
     @property
     def url(self) -> str:
@@ -145,6 +152,15 @@ class MemberClient:
         if answer.refused:
             raise PeerError(answer.problem)
         raise PeerError(f"could not reach {call.name}", detail=answer.problem)
+
+    def ask(self, member: Member, operation: Operation[Q, A], request: Q, *, budget: Seconds, otherwise: str) -> A:
+        """Returns the member's answer. Raises as `call` does, and PeerError with the message `otherwise` for a refusal."""
+        response = self.call(ApiCall.of(member.name, member.api_url, operation, request), budget=budget)
+        answer = operation.read_answer(response.text) if response.status == 200 else None
+        if answer is None:
+            failure = failure_in(response)
+            raise PeerError(otherwise, detail=str(failure), hint=failure.hint)
+        return answer
 
     def get(self, api_url: str, path: str, *, budget: Seconds, name: str = "") -> Response:
         return self.call(ApiCall(name or api_url, api_url, "GET", path), budget=budget)
@@ -255,6 +271,11 @@ class MemberClient:
             if expired or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
                 kind = AccessProblem.EXPIRED_CERTIFICATE
         return CallResult(call, problem=problem, refused=True, access_problem=kind)
+
+
+def failure_in(response: Response) -> Failure:
+    """Returns the error that a response reports."""
+    return Failure.parse(response.text.strip())
 
 
 def _check_ca_of_access_file(text: str) -> None:

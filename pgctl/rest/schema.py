@@ -11,7 +11,7 @@ from urllib.parse import urlsplit, urlunsplit
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import RejectedParameter, State
+from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
 from pgctl.model.values import json_values
@@ -38,33 +38,14 @@ LOGIN: Final = "/login"
 DCS: Final = "/dcs"
 PERMISSION: Final = "/permission"
 RESTART: Final = "/restart"
-STOP: Final = "/stop"
 RELOAD: Final = "/reload"
 REINITIALIZE: Final = "/reinitialize"
 REINITIALIZE_CHECK: Final = "/reinitialize-check"
 PAUSE: Final = "/pause"
 SWITCHOVER: Final = "/switchover"
 FAILOVER: Final = "/failover"
-PREWARM: Final = "/prewarm"
-FORGET: Final = "/forget"
-NOTIFY: Final = "/notify"
-JOIN: Final = "/join"
-RESTART_ETCD: Final = "/restart-etcd"
-PROXY_CHECK: Final = "/proxy-check"
-RESTART_AGENT: Final = "/restart-agent"
-ROTATE: Final = "/rotate"
-RECOVER: Final = "/recover"
-BACKUPS: Final = "/backups"
-BACKUP: Final = "/backup"
-BACKUP_CHECK: Final = "/backup-check"
-BACKUP_REPOSITORY: Final = "/backup-repository"
-UPGRADE_CHECK: Final = "/upgrade-check"
-UPGRADE: Final = "/upgrade"
 PAIR: Final = "/pair"
 PAIR_REQUEST: Final = "/pair-request"
-CITUS: Final = "/citus"
-MPP: Final = "/mpp"
-SIGTERM: Final = "/sigterm"
 
 FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, REINITIALIZE, REINITIALIZE_CHECK})
 """The requests of an access file that may operate. None names a program, a file or a host. Some others of the account
@@ -96,32 +77,6 @@ def endpoint(api_url: str, path: str) -> str:
     """`api_url` with its path replaced."""
     parts = urlsplit(api_url)
     return urlunsplit((parts.scheme, parts.netloc, path, "", ""))
-
-
-def write_rejected(rejected: Iterable[RejectedParameter]) -> dict[str, object]:
-    """The answer to `POST /config`: the parameters that the member's server would reject."""
-    return {"rejected": [each._asdict() for each in rejected]}
-
-
-def read_rejected(text: str) -> tuple[RejectedParameter, ...] | None:
-    """The reverse of `write_rejected`; None for any other answer."""
-    found = json_values.fields(json_values.load(text)).get("rejected")
-    return rejected_parameters(found) if isinstance(found, list) else None
-
-
-def write_needs_restart(names: Iterable[str] | None) -> dict[str, object]:
-    """Returns the part of the answer to `POST /config` that names the parameters for which the server must restart."""
-    return {"needs_restart": None if names is None else list(names)}
-
-
-def read_needs_restart(text: str) -> tuple[str, ...] | None:
-    """Reverses `write_needs_restart`. Returns None if the member does not know, or runs Patroni or an earlier release."""
-    names = json_values.fields(json_values.load(text)).get("needs_restart")
-    return json_values.texts(names) if isinstance(names, list) else None
-
-
-def rejected_parameters(found: object) -> tuple[RejectedParameter, ...]:
-    return tuple(json_values.record(RejectedParameter, row) for row in json_values.rows(found))
 
 
 def read_status(name: str, text: str, date: str = "") -> PeerStatus:

@@ -1,4 +1,4 @@
-"""Admits a host that presents a token: builds a member's answer, and reads it on the new host.
+"""Admits a host that presents a token: checks its request, and builds a member's answer.
 
 The host gets a certificate for its own key. A server also gets the CA's key and this member's configuration with its
 passwords, so that the next host can ask any member. A witness gets neither. A host without a valid token learns only why it
@@ -49,6 +49,14 @@ class Request(NamedTuple):
     """It begins a standby cluster, which has its own etcd."""
 
 
+class Inquiry(NamedTuple):
+    """What a host sends to learn its needs. `certificate` is the request for which an interrupted run has used the token."""
+
+    secret: str
+    witness: bool = False
+    certificate: str = ""
+
+
 class Answer(NamedTuple):
     """The contents of the files that a joining host gets."""
 
@@ -70,9 +78,8 @@ def needs_in(text: str, layout: Layout) -> Needs:
     )
 
 
-def read_needs(text: str) -> Needs | None:
-    """Reads a member's answer to a dry run; None if the text is not one."""
-    body = json_values.fields(json_values.load(text))
+def read_needs(body: Mapping[str, object]) -> Needs | None:
+    """Reads a member's answer to a dry run; None if the body is not one."""
     try:
         proxy = proxy_setting.read(body["proxy"]) if body["proxy"] else None
     except (KeyError, ValueError):
@@ -97,13 +104,6 @@ def read_request(body: Mapping[str, object]) -> Request:
     raise RequestRefused(NO_ADDRESS)
 
 
-def read_answer(text: str) -> Answer | None:
-    """Reads a member's answer; None if the text is not one."""
-    body = json_values.mapping(json_values.load(text)) or {}
-    answer = Answer(*(json_values.text(body.get(name)) or "" for name in Answer._fields))
-    return answer if answer.certificate and answer.authority else None
-
-
 class Admission:
     """Used by one thread."""
 
@@ -111,9 +111,9 @@ class Admission:
         self._store = store
         self._clock = clock
 
-    def admit(self, body: Mapping[str, object], own: Configuration) -> Answer:
+    def admit(self, request: Request, own: Configuration) -> Answer:
         """`own` is the configuration of this member. Raises RequestRefused; StoreUnreachable and OutcomeUnknown too."""
-        request, layout = read_request(body), layout_of(own)
+        layout = layout_of(own)
         key, text = _read_own_files(own, witness=request.witness)
         self._use_token(request)
         if not request.other_cluster:
@@ -134,14 +134,15 @@ class Admission:
         return Answer(certificate, ca_certificate, key, text)
 
     def tell_needs(
-        self, body: Mapping[str, object], own: Configuration, read_etcd: Callable[[], Sequence[EtcdStatus]]
+        self, inquiry: Inquiry, own: Configuration, read_etcd: Callable[[], Sequence[EtcdStatus]]
     ) -> dict[str, object]:
         """Says what a host needs to join, so that it can check itself first. The token must be valid, and is not used up.
 
         Raises as `admit` does.
         """
-        _, text = _read_own_files(own, witness=json_values.flag(body.get("witness")))
-        secret, mark = (ca.digest(json_values.text(body.get(name)) or "") for name in ("secret", "certificate"))
+        _, text = _read_own_files(own, witness=inquiry.witness)
+        secret = ca.digest(inquiry.secret)
+        mark = ca.digest(inquiry.certificate)
         tokens, _ = self._store.read_tokens(budget=_STORE_WITHIN)
         if why := join_tokens.refusal(
             next((each for each in tokens if each.secret == secret), None), mark, self._clock.wall()

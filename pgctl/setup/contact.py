@@ -4,9 +4,7 @@ import socket
 import ssl
 import sys
 import tempfile
-from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, closing, suppress
-from typing import TypeVar
 
 from pgctl.config.layout import Layout
 from pgctl.model import addresses
@@ -19,17 +17,16 @@ from pgctl.primitives.errors import (
     PgctlError,
     RequestRefused,
     explained,
-    split_hint,
 )
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
-from pgctl.rest import certificates, schema
-from pgctl.setup import admission, ca, host
-from pgctl.setup.admission import Answer, Request
+from pgctl.rest import certificates
+from pgctl.rest.client import failure_in
+from pgctl.rest.operation import A, Operation, Q
+from pgctl.setup import admission, ca, host, operations
+from pgctl.setup.admission import Answer, Inquiry, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 from pgctl.setup.facts import Needs
-
-T = TypeVar("T")
 
 _CONNECT_WITHIN = 5.0
 _ANSWER_WITHIN = Seconds(40.0)
@@ -113,7 +110,7 @@ def _presented_chain(name: str, port: int) -> list[str]:
 
 def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
     """Sends the request with its token, and returns the member's answer. Raises PgctlError with a hint."""
-    return _post(member, request._asdict(), cacert, clock, admission.read_answer)
+    return _post(member, operations.JOIN, request, cacert, clock)
 
 
 def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs | None:
@@ -123,25 +120,24 @@ def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock,
     """
     fingerprint, secret = token
     anchor = find_ca(member, fingerprint)
-    # An interrupted run may have used the token for this request.
-    body = {"dry_run": True, "secret": secret, "witness": witness, "certificate": host.text_of(layout.request) or ""}
+    inquiry = Inquiry(secret, witness, host.text_of(layout.request) or "")
     with explained("cannot write a temporary file"), tempfile.NamedTemporaryFile("w", encoding="ascii") as cacert:
         cacert.write(anchor)
         cacert.flush()
         try:
-            return _post(member, body, cacert.name, clock, admission.read_needs)
+            return admission.read_needs(_post(member, operations.TELL_NEEDS, inquiry, cacert.name, clock))
         except RequestRefused as error:
             if admission.NO_ADDRESS not in error.message:
                 raise
     return None
 
 
-def _post(member: str, body: Mapping[str, object], cacert: str, clock: Clock, read: Callable[[str], T | None]) -> T:
+def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, clock: Clock) -> A:
     name, port = place_of(member)
-    url = f"https://{addresses.join(name, port)}{schema.JOIN}"
+    url = f"https://{addresses.join(name, port)}{operation.path}"
     try:
         with closing(Http(Tls(cacert=cacert, check_host=False), clock=clock)) as http:
-            reply = http.request("POST", url, body=json_body(body), timeout=_ANSWER_WITHIN)
+            reply = http.request("POST", url, body=json_body(operation.write_request(request)), timeout=_ANSWER_WITHIN)
     except NotSent as error:
         if any(words in error.detail for words in _CLOCK):
             raise PeerError(
@@ -153,14 +149,15 @@ def _post(member: str, body: Mapping[str, object], cacert: str, clock: Clock, re
         raise
     except NoReply as error:
         raise OutcomeUnknown(error.message, detail=error.detail, hint="Run the same command again.") from error
-    text = reply.body.decode(errors="replace")
-    answer = read(text) if reply.status == 200 else None
+    answer = operation.read_answer(reply.text) if reply.status == 200 else None
     if answer is not None:
         return answer
-    message, hint = split_hint(text)
+    failure = failure_in(reply)
     if reply.status in (400, 403):
-        raise RequestRefused(message, hint=hint)
-    raise PeerError(f"{member} could not let this host in", detail=message[:500] or f"status {reply.status}", hint=hint)
+        raise RequestRefused(failure.message, detail=failure.detail, hint=failure.hint)
+    raise PeerError(
+        f"{member} could not let this host in", detail=str(failure)[:500] or f"status {reply.status}", hint=failure.hint
+    )
 
 
 def is_loopback(member: str) -> bool:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, fields
 from pgctl.model.member import RejectedParameter
 from pgctl.model.upgrade import FORMAT
 from pgctl.model.values import json_values
-from pgctl.rest import schema
+from pgctl.primitives.errors import Failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class HostReport:
     """Parameters in effect now that this version cannot take."""
     pg_upgrade: str | None = None
     """The errors of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
-    not_run: str = ""
+    not_run: Failure | None = None
     """Why that check or pg_upgrade could not be run on a primary."""
     kept: tuple[str, ...] = ()
     """Data directories of former major versions."""
@@ -61,14 +61,16 @@ TRUSTED_PLUGINS = ("pgoutput", "test_decoding")
 def write_host_report(report: HostReport) -> dict[str, object]:
     """The answer to `POST /upgrade-check`. Values of parameters are left out: they may hold secrets."""
     rejected = [{"name": each.name, "reason": each.reason} for each in report.rejected]
-    return {**{each.name: getattr(report, each.name) for each in fields(report)}, "rejected": rejected}
+    not_run = report.not_run.line if report.not_run else ""
+    return {**{each.name: getattr(report, each.name) for each in fields(report)}, "rejected": rejected, "not_run": not_run}
 
 
-def read_host_report(text: str) -> HostReport | None:
+def read_host_report(body: Mapping[str, object]) -> HostReport | None:
     """The reverse of `write_host_report`; None for any other answer."""
-    body = json_values.mapping(json_values.load(text))
-    if body is None or "looked_in" not in body:
+    if "looked_in" not in body:
         return None
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
-    rejected, format_ = schema.rejected_parameters(body.get("rejected")), json_values.number(body.get("format"))
-    return json_values.record(HostReport, body, extensions=extensions, rejected=rejected, format=format_)
+    rejected = tuple(json_values.record(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
+    format_ = json_values.number(body.get("format"))
+    not_run = Failure.parse(line) if (line := json_values.text(body.get("not_run"))) else None
+    return json_values.record(HostReport, body, extensions=extensions, rejected=rejected, format=format_, not_run=not_run)

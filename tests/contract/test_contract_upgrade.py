@@ -102,7 +102,7 @@ def test_definitions_that_the_new_version_does_not_take_are_named_while_the_serv
     )
     found = on_server.report(old.server, to, Seconds(120), bool)
     assert found.refused == ("INDEX quarters in postgres: function half(integer) does not exist",)
-    assert (found.pg_upgrade, found.not_run) == ("", "") and old.look().phase is Phase.PRIMARY
+    assert (found.pg_upgrade, found.not_run) == ("", None) and old.look().phase is Phase.PRIMARY
 
 
 def test_the_mark_on_columns_is_removed_from_a_copy(old: Member) -> None:

@@ -21,6 +21,7 @@ from pgctl.primitives.errors import PeerError
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient
 from tests.unit.agent import snapshots
+from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import rest_services
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
@@ -64,7 +65,7 @@ def strict(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def url(configuration: Configuration) -> Iterator[str]:
-    server = RestServer(configuration.rest, rest_services(snapshots.host()))
+    server = RestServer(configuration.rest, rest_services(snapshots.host()), handlers=HANDLERS)
     server.start()
     yield f"https://127.0.0.1:{server.ports[0]}/patroni"
     server.stop()

@@ -14,9 +14,9 @@ from greenlet import getcurrent
 
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
-from pgctl.agent.api.validation.request import Refused, Routes
 from pgctl.agent.api.waits import Steps
-from pgctl.agent.shared.command_queue import Reply
+from pgctl.agent.shared.command_queue import Refused, Reply
+from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import CtlSection, RestSection
 from pgctl.primitives.errors import NoReply, NotSent
@@ -34,8 +34,8 @@ OPERATOR = "operator"
 class RestServer:
     """Takes the place of the agent's `RestServer`. Each request is served by a thread of its own."""
 
-    def __init__(self, section: RestSection, services: SharedServices, *, routes: Routes) -> None:
-        self.handler = RequestHandler(ApiOptions.of(section), services, routes)
+    def __init__(self, section: RestSection, services: SharedServices, *, handlers: Handlers) -> None:
+        self.handler = RequestHandler(ApiOptions.of(section), services, handlers)
         self.listens = False
 
     def start(self) -> None:

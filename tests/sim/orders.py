@@ -140,12 +140,12 @@ class Operator:
         if node is None:
             return False
         body = {"to": node.server.version // 10000 + 2, "way": way, "way_back": keep, "copies": self._roomy()}
-        return self._send(node, "POST", schema.UPGRADE, body)
+        return self._send(node, "POST", "/upgrade", body)
 
     def _go_back(self) -> bool:
         kept = self._admin.read(budget=SOON).upgrade.keeper != ""
         body = {"way": BACK, "copies": self._roomy()}
-        return kept and self._send(self._nodes.get(self.leader or ""), "POST", schema.UPGRADE, body)
+        return kept and self._send(self._nodes.get(self.leader or ""), "POST", "/upgrade", body)
 
     def _roomy(self) -> list[str]:
         """Who has room for a copy of another version's data."""

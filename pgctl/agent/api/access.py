@@ -17,7 +17,6 @@ import socket
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from enum import IntEnum
 from urllib.parse import urlsplit
 
 from pgctl.agent.shared.command_queue import Reply
@@ -29,6 +28,7 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.primitives import resolver
 from pgctl.rest import schema
+from pgctl.rest.operation import Level
 
 log = logging.getLogger(__name__)
 
@@ -49,15 +49,6 @@ STRANGE_NAME_READS = Reply(
 )
 NO_CERTIFICATE = Reply(403, ApiAnswer.CERTIFICATE_REQUIRED)
 _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
-
-
-class Level(IntEnum):
-    """What an account may do."""
-
-    NOTHING = 0  # join: the request has its own token
-    READ = 1
-    OPERATE = 2  # switchover, failover, restart, reinitialize, forget, reload, check an upgrade
-    ADMINISTER = 3  # settings, too
 
 
 @dataclass(frozen=True, slots=True)

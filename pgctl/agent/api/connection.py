@@ -19,10 +19,9 @@ from pgctl.agent.api import access, held_checks
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.routes import HttpRequest
-from pgctl.agent.api.validation.request import Refused
 from pgctl.agent.api.waits import Steps, Turns, Wait
 from pgctl.agent.api.wire import Wire
-from pgctl.agent.shared.command_queue import Reply
+from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 

@@ -7,7 +7,7 @@ stored, not even an agent that is partitioned or whose loop hangs.
 from contextlib import suppress
 from typing import NamedTuple
 
-from pgctl.agent.api.validation.request import Refused
+from pgctl.agent.shared.command_queue import Refused
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs import keys
 from pgctl.dcs.store import Snapshot

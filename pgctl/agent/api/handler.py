@@ -18,16 +18,16 @@ from typing import NamedTuple, TypeVar
 import pgctl
 from pgctl.agent.api import metrics, routes, waits
 from pgctl.agent.api import status as api_status
-from pgctl.agent.api.access import Access, Level, Requester, member_addresses
+from pgctl.agent.api.access import Access, Requester, member_addresses
 from pgctl.agent.api.dcs_reader import DcsReader
 from pgctl.agent.api.held_checks import HeldChecks
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.api.routes import HttpRequest
-from pgctl.agent.api.validation.request import AcceptedCommand, Refused, Routes
-from pgctl.agent.api.validation.table import ROUTES
+from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.api.waits import Lanes, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
-from pgctl.agent.shared.command_queue import JSON, Command, Reply
+from pgctl.agent.shared.command_queue import JSON, Command, Refused, Reply
+from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import RestSection
@@ -40,13 +40,15 @@ from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.view import View
 from pgctl.model import access_grants, hazards
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
+from pgctl.rest.operation import Level
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +113,7 @@ def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
 class RequestHandler:
     """Only `options` is replaced while the agent runs."""
 
-    def __init__(self, options: ApiOptions, services: SharedServices, known: Routes = ROUTES) -> None:
+    def __init__(self, options: ApiOptions, services: SharedServices, known: Handlers = ()) -> None:
         self.parse = lru_cache(maxsize=32)(partial(routes.parse_request, known=known))
         """Parses a method and a target. The result is cached, because health checks repeat the same few requests."""
         self.options = options
@@ -156,7 +158,7 @@ class RequestHandler:
             return self._refusal_to_operate(requester)
         if request.endpoint == schema.PERMISSION:
             return self._refusal_of_command(request.asked_about, requester)
-        if request.route is None:
+        if not request.changes:
             return None if request.is_health_check else access.refusal_to_read(requester)
         refusal = self._refusal_of_command(request, requester)
         if refusal is not None:
@@ -164,10 +166,10 @@ class RequestHandler:
         return refusal
 
     def _refusal_of_command(self, request: HttpRequest, requester: Requester) -> Reply | None:
-        if request.route is None:
+        if not request.changes:
             return Reply(404, "there is no such request")
         return self.options.access.refusal(
-            requester, self._member_addresses, failsafe=request.is_ping, level=request.route.right, endpoint=request.endpoint
+            requester, self._member_addresses, failsafe=request.is_ping, level=request.level, endpoint=request.endpoint
         )
 
     def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
@@ -206,8 +208,8 @@ class RequestHandler:
             lane = "promises" if request.is_ping else "checks" if request.changes else "documents"
             found = yield from self._in(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
-            if request.endpoint == schema.SWITCHOVER and request.method == "POST":
-                yield from self._in("members", partial(self._try_candidates, found.body or {}))
+            if found.operation is operations.SWITCHOVER:
+                yield from self._in("members", partial(self._try_candidates, found.body))
             return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
@@ -261,18 +263,16 @@ class RequestHandler:
         heard = NO_ANSWERS if cluster is None else self._members.hear(cluster, self._me)
         return replace(request, heard=heard, may=self._may(requester))
 
-    def _try_candidates(self, switchover: Mapping[str, object]) -> None:
+    def _try_candidates(self, switchover: FailoverRequest) -> None:
         """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current.
 
         Raises Refused if a candidate has not tried all its databases.
         """
         cluster = self._published_state.last_cluster
-        if cluster is None or switchover.get("allow_hazard") or switchover.get("scheduled_at"):
+        if cluster is None or switchover.allow_hazard or switchover.scheduled_at:
             return
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
-        urls = [
-            (str(each.name), each.api_url or "") for each in standbys if switchover.get("candidate") in (None, each.name)
-        ]
+        urls = [(str(each.name), each.api_url or "") for each in standbys if switchover.candidate in (None, each.name)]
         for answer in self._services.client.after_trials(urls, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
             if answer.reachable and not answer.tags.nofailover and (why := hazards.untried(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
@@ -343,19 +343,14 @@ class RequestHandler:
 
     def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
-        deadline = Instant(self.clock.now() + accepted.timeout)
+        deadline = Instant(self.clock.now() + accepted.limit.seconds)
+        is_known = requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
+        if accepted.operation.needs_login and not is_known:
+            return Reply(403, "this request needs restapi.authentication")
 
         def queue(reply: Callable[[Reply], None]) -> None:
             command = Command(
-                request.method,
-                request.endpoint,
-                request.query,
-                accepted.body or {},
-                request.known[request.method, request.endpoint].act,
-                reply,
-                deadline,
-                requester.description,
-                requester.grant is None and (self.options.access.knows_requesters or requester.is_local),
+                accepted.operation, accepted.body, reply, deadline, requester.description, is_known, request.query
             )
             if not self._services.command_queue.put(command):
                 reply(Reply(503, "too many requests wait: the member is busy or stuck"))
@@ -363,7 +358,7 @@ class RequestHandler:
         try:
             return (yield from waits.delivery(queue, deadline))
         except TimeoutError:
-            return accepted.timeout_reply
+            return accepted.limit.reply
 
 
 def _is_becoming_primary(view: View) -> bool:

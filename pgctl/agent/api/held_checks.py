@@ -13,8 +13,8 @@ from functools import partial
 
 from pgctl.agent.api import routes, waits
 from pgctl.agent.api.routes import HttpRequest
-from pgctl.agent.api.validation.request import Refused
 from pgctl.agent.api.waits import Resume, Steps, Wait
+from pgctl.agent.shared.command_queue import Refused
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, parse_seconds

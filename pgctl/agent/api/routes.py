@@ -16,11 +16,11 @@ from urllib.parse import parse_qsl
 from pgctl.agent.api import health as api_health
 from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
-from pgctl.agent.api.access import Level
 from pgctl.agent.api.members import NO_ANSWERS, Heard
-from pgctl.agent.api.validation import table
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, Routes
+from pgctl.agent.api.validation import request as validation
+from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import JSON, Reply
+from pgctl.agent.shared.handlers import ChangeRequest, Handlers
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.model import event_text, forecast
 from pgctl.model.cluster import Cluster
@@ -31,6 +31,7 @@ from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values, program_settings
 from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import documents, schema
+from pgctl.rest.operation import Level
 
 _ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
 _LONGEST_TRIALS = 10.0
@@ -51,8 +52,8 @@ class HttpRequest:
     """What its sender may do: `operate`, `read` or `log in`."""
     current: bool = False
     """Whether the published WAL positions were renewed for it."""
-    known: Routes = field(default_factory=lambda: table.ROUTES, repr=False, compare=False)
-    """The routes that change something: those of the core, and of the agent's features."""
+    known: Handlers = field(default=(), repr=False, compare=False)
+    """The handlers of all operations: those of the core, and of the agent's features."""
 
     @cached_property
     def endpoint(self) -> str:
@@ -60,18 +61,24 @@ class HttpRequest:
         return "/" + self.path[1:].partition("/")[0]
 
     @cached_property
-    def route(self) -> Route | None:
-        return self.known.get((self.method, self.endpoint))
+    def handlers(self) -> Handlers:
+        """The handlers for this method and path. The body chooses among them."""
+        return [each for each in self.known if (each.operation.method, each.operation.path) == (self.method, self.endpoint)]
+
+    @cached_property
+    def level(self) -> Level:
+        """The account that a command needs. It is checked before the body is read, so the highest of the path counts."""
+        return max(each.operation.level for each in self.handlers)
 
     @cached_property
     def changes(self) -> bool:
         """Whether this is one of the known commands."""
-        return self.route is not None
+        return bool(self.handlers)
 
     @cached_property
     def is_anonymous(self) -> bool:
         """Whether it changes something, and yet needs no account."""
-        return self.route is not None and self.route.right is Level.NOTHING
+        return self.changes and self.level is Level.NOTHING
 
     @cached_property
     def asked_about(self) -> "HttpRequest":
@@ -121,7 +128,7 @@ class HttpRequest:
         return self.is_health_check and api_health.check(self.path) == "primary"
 
 
-def parse_request(method: str, target: str, known: Routes = table.ROUTES) -> HttpRequest:
+def parse_request(method: str, target: str, known: Handlers = ()) -> HttpRequest:
     """Parses a method and a target. Blank parameters are dropped; of repeated ones the first counts."""
     path, _, query = _ABSOLUTE.sub("", target, count=1).partition("?")
     first: dict[str, str] = {}
@@ -132,8 +139,8 @@ def parse_request(method: str, target: str, known: Routes = table.ROUTES) -> Htt
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
     """Answers a request whose access has been checked."""
-    if request.route is not None:
-        return table.judge(request.route, ChangeRequest(request.method, request.endpoint, request.body, snapshot, now, wall))
+    if request.changes:
+        return validation.judge(request.handlers, ChangeRequest(request.body, snapshot, now, wall))
     if request.method not in schema.READS:
         return UNSUPPORTED
     if request.asks_members:

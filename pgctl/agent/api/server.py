@@ -18,10 +18,9 @@ from functools import partial
 from pgctl.agent.api import access, listener
 from pgctl.agent.api.connection import LARGE_AT_ONCE, SLOWEST, Connection
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
-from pgctl.agent.api.validation.request import Routes
-from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Turns, Wait
 from pgctl.agent.api.wire import Wire
+from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.config.sections import RestSection
@@ -43,9 +42,9 @@ class RestServer:
     """Listens from `start` to `stop`. Other threads reach the server's own only through `_post`."""
 
     def __init__(
-        self, section: RestSection, services: SharedServices, slowest: float = SLOWEST, *, routes: Routes = ROUTES
+        self, section: RestSection, services: SharedServices, slowest: float = SLOWEST, *, handlers: Handlers = ()
     ) -> None:
-        self.handler = RequestHandler(ApiOptions.of(section), services, routes)
+        self.handler = RequestHandler(ApiOptions.of(section), services, handlers)
         self.connections: dict[int, Connection] = {}
         """By descriptor."""
         self._clock = services.clock

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from pgctl.agent.api.validation.request import Refused
+from pgctl.agent.shared.command_queue import Refused
 from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Instant
 

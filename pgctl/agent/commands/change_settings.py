@@ -14,7 +14,9 @@ from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section, program_settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds, parse_bool
-from pgctl.rest import schema
+from pgctl.rest import bodies, operations
+from pgctl.rest.operation import Document
+from pgctl.rest.operations import SettingsCheck
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +33,7 @@ _NEEDS_AN_ACCOUNT = (
 
 def change(
     store: ClusterStore,
-    command: Command,
+    command: Command[Document],
     ask: AskServer,
     budget: Callable[[], Seconds],
     kept: Mapping[str, object] | None = None,
@@ -43,7 +45,7 @@ def change(
     cluster = store.read(budget=budget())
     known = kept if cluster.config is None else cluster.config
     body = program_settings.with_secrets(command.body, known or {})
-    if command.method == "PUT":
+    if command.operation is operations.REPLACE_SETTINGS:
         wanted: Mapping[str, object] = body
         kind = Change.REPLACEMENT
     elif known is None:
@@ -69,7 +71,7 @@ def change(
     return answer, ConfigRequest(wanted, command.requested_by)
 
 
-def check(command: Command, ask: AskServer, needs_restart: AskForRestart) -> Reply:
+def check(command: Command[Document], ask: AskServer, needs_restart: AskForRestart) -> Reply:
     """Answers which settings the server here would reject, and which need its restart. Stores nothing.
 
     Raises ServerError.
@@ -84,7 +86,7 @@ def check(command: Command, ask: AskServer, needs_restart: AskForRestart) -> Rep
     except ServerError as error:
         log.warning("could not ask the server which parameters need a restart: %s", error)
         waiting = None
-    return Reply(200, json_values.dump(schema.write_rejected(rejected) | schema.write_needs_restart(waiting)), JSON)
+    return Reply(200, json_values.dump(bodies.write(SettingsCheck(rejected, waiting))), JSON)
 
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:

@@ -9,12 +9,14 @@ import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from typing import Any
 
 from pgctl.agent.commands import change_settings as settings_command
 from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.restart_schedule import RestartSchedule
-from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.command_queue import Command, Refused, Reply
+from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha import irreversible
@@ -27,16 +29,15 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
+from pgctl.rest.operation import Document
+from pgctl.rest.operations import Forget, Reinitialize, Restart
 
 log = logging.getLogger(__name__)
 
 FindReply = Callable[[View], Reply | None]
-Act = Callable[["CommandExecutor", Command, View], Reply | None]
-"""Carries out a command. Returns its reply, or None if that comes later."""
 
 _LEAST = 0.5
 """Seconds that a call gets even when the command's time is used up."""
@@ -51,7 +52,7 @@ class PendingReply:
     `forgets` names the member that the cycles treat as forgotten until the answer.
     """
 
-    command: Command
+    command: Command[Any]
     find_reply: FindReply
     members: bool = False
     forgets: str = ""
@@ -65,17 +66,16 @@ class CommandExecutor:
         services: SharedServices,
         reload: Callable[[], tuple[str, ...]],
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
-        begin_long: Callable[[Command], Reply | None],
+        begin_long: Callable[[Handler[Any, Any], Command[Any]], Reply | None],
+        handlers: Handlers,
         check_set_aside: Callable[[], object] = lambda: None,
-        more: Mapping[str, Act] | None = None,
         needs_restart: settings_command.AskForRestart = lambda _: None,
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
         `check_set_aside` raises ServerError if this member's data could not be kept beside a clone of another leader's.
-        `more` has the commands of features.
         """
-        self._more = more or {}
+        self._handlers = {handler.operation: handler for handler in handlers}
         self.store, self.client, self._clock = services.store, services.client, services.clock
         self.name = services.name
         self._reload = reload
@@ -119,14 +119,19 @@ class CommandExecutor:
             return _SEEN_AFTER
         return self._schedule.wake_in(self._clock.wall())
 
-    def execute(self, command: Command, view: View) -> None:
+    def execute(self, command: Command[Any], view: View) -> None:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
-        level = logging.DEBUG if command.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
-        log.log(level, "%s %s was requested", command.method, command.path)
+        operation = command.operation
+        level = logging.DEBUG if operation.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
+        log.log(level, "%s %s was requested", operation.method, operation.path)
         try:
             self._until = Instant(self._clock.now() + view.settings.ttl / 3)
-            act: Act = self._more.get(command.act) or getattr(CommandExecutor, command.act)
-            answer = act(self, command, view)
+            handler = self._handlers[operation]
+            answer = handler.in_loop(self, command, view) if handler.in_loop else None
+            if answer is None and handler.beside_loop:
+                answer = self._begin_long(handler, command)
+        except Refused as refused:
+            answer = refused.reply
         except StoreUnreachable as error:
             answer = Reply(503, f"the DCS cannot be reached: {error}")
         except OutcomeUnknown as error:
@@ -136,36 +141,35 @@ class CommandExecutor:
         except PgctlError as error:
             answer = Reply(503, str(error))
         except Exception:
-            log.exception("an unexpected error in %s", command.path)
+            log.exception("an unexpected error in %s", operation.path)
             answer = Reply(500, "internal error: the member's log has the details")
         if answer is not None:
             command.reply(answer)
 
     # --- settings and the configuration -------------------------------------------------------------------------------
 
-    def change_settings(self, command: Command, view: View) -> Reply:
+    def change_settings(self, command: Command[Document], view: View) -> Reply:
         kept = view.server.kept_settings
         reply, written = settings_command.change(self.store, command, self._rejected_parameters, self.budget, kept)
         self.config_request = written or self.config_request
         return reply
 
-    def check_settings(self, command: Command, view: View) -> Reply:
+    def check_settings(self, command: Command[Document], view: View) -> Reply:
         return settings_command.check(command, self._rejected_parameters, self._needs_restart)
 
-    def pause(self, command: Command, view: View) -> Reply:
-        reply = self.change_settings(replace(command, method="PATCH"), view)
-        done = f"maintenance mode is {'on' if command.body['pause'] else 'off'}"
+    def pause(self, command: Command[Any], view: View) -> Reply:
+        is_on = command.operation is operations.PAUSE
+        reply = self.change_settings(replace(command, body={"pause": is_on or None}), view)
+        done = f"maintenance mode is {'on' if is_on else 'off'}"
         return Reply(200, done) if reply.status == 200 else reply
 
-    def reload(self, command: Command, view: View) -> None:
+    def reload(self, command: Command[None], view: View) -> None:
         """Reloads. The answer waits until the server's files are written and its pending restarts are known."""
         left, since = self._reload(), self._clock.now()
         self._pending.append(PendingReply(command, lambda view: results.reloaded(view, left, since)))
 
-    # --- commands with their own thread -------------------------------------------------------------------------------
-
-    def begin_long(self, command: Command, view: View) -> Reply | None:
-        return self._begin_long(command)
+    def read_cluster(self) -> Cluster:
+        return self.store.read(budget=self.budget())
 
     def budget(self, most: float = 10.0) -> Seconds:
         """A command may keep the loop from its cycles for a third of the TTL."""
@@ -174,21 +178,12 @@ class CommandExecutor:
 
     # --- switchover and failover --------------------------------------------------------------------------------------
 
-    def switchover(self, command: Command, view: View) -> Reply | None:
-        cluster, body = self.store.read(budget=self.budget()), command.body
-        at, fault = json_values.timestamp(body.get("scheduled_at"))
-        request = FailoverRequest(
-            json_values.name(body.get("leader")),
-            json_values.name(body.get("candidate")),
-            at,
-            fault,
-            command.requested_by,
-            schedule_lacks_zone=json_values.lacks_zone(body.get("scheduled_at")),
-            allow_slot_loss=bool(body.get("allow_slot_loss")),
-            allow_hazard=bool(body.get("allow_hazard")),
-            site=json_values.name(body.get("site")),
-        )
-        now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
+    def switchover(self, command: Command[FailoverRequest], view: View) -> Reply | None:
+        cluster = self.read_cluster()
+        request = command.body._replace(by=command.requested_by)
+        at = request.scheduled_at
+        now = datetime.fromtimestamp(self._clock.wall(), UTC)
+        failover = command.operation is operations.FAILOVER
         if not failover and request_conflicts.joins(cluster, request, now):
             return self.await_new_leader(command, request, cluster.leader_name)
         statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))
@@ -211,13 +206,13 @@ class CommandExecutor:
             self.ended.add("replaced", earlier, ended_by=request.by)
         return written
 
-    def _cancel_request(self, cluster: Cluster, command: Command) -> Applied | Rejected:
+    def _cancel_request(self, cluster: Cluster, command: Command[Any]) -> Applied | Rejected:
         written = self.store.write_failover_request(None, expect=cluster.revision("failover"), budget=self.budget())
         if isinstance(written, Applied) and cluster.failover_request is not None:
             self.ended.add("cancelled", cluster.failover_request, ended_by=command.requested_by)
         return written
 
-    def await_new_leader(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
+    def await_new_leader(self, command: Command[Any], request: FailoverRequest, former: str | None) -> Reply | None:
         """Answers the command when another member is the leader, or when the request is closed."""
         self._close_reason = ""
         self._pending.append(
@@ -225,8 +220,8 @@ class CommandExecutor:
         )
         return None
 
-    def unschedule_switchover(self, command: Command, view: View) -> Reply:
-        cluster = self.store.read(budget=self.budget())
+    def unschedule_switchover(self, command: Command[None], view: View) -> Reply:
+        cluster = self.read_cluster()
         request = cluster.failover_request
         if request is None or not (request.scheduled_at or request.schedule_error):
             return Reply(404, "no switchover is scheduled")
@@ -235,9 +230,9 @@ class CommandExecutor:
             return Reply(409, f"the switchover was changed meanwhile: {written.reason}")
         return Reply(200, "scheduled switchover deleted")
 
-    def forget(self, command: Command, view: View) -> Reply | None:
+    def forget(self, command: Command[Forget], view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
-        cluster, name = self.store.read(budget=self.budget()), str(command.body["member"])
+        cluster, name = self.read_cluster(), command.body.member
         if (why := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, why)
         request = cluster.failover_request
@@ -248,8 +243,8 @@ class CommandExecutor:
 
     # --- restart and reinitialize -------------------------------------------------------------------------------------
 
-    def restart(self, command: Command, view: View) -> Reply | None:
-        wanted = scheduled_restart.from_body(command.body, view, command.requested_by)
+    def restart(self, command: Command[Restart], view: View) -> Reply | None:
+        wanted = scheduled_restart.from_request(command.body, view, command.requested_by)
         if (why := _only_subscribes(view)) is not None:
             return Reply(503, why)
         if wanted.schedule:
@@ -267,7 +262,7 @@ class CommandExecutor:
         request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
         return self.await_job(command, request, results.restarted)
 
-    def unschedule_restart(self, command: Command, view: View) -> Reply:
+    def unschedule_restart(self, command: Command[None], view: View) -> Reply:
         if self.scheduled is None:
             return Reply(404, "no restarts are scheduled")
         if self._schedule.is_restarting:
@@ -275,16 +270,14 @@ class CommandExecutor:
         self._schedule.cancel(command.requested_by)
         return Reply(200, "scheduled restart deleted")
 
-    def reinitialize(self, command: Command, view: View) -> Reply | None:
-        force, from_leader = bool(command.body.get("force")), bool(command.body.get("from_leader"))
+    def reinitialize(self, command: Command[Reinitialize], view: View) -> Reply | None:
+        force, from_leader, loss_accepted, keep_data = command.body
         if (why := _only_subscribes(view)) is not None:
             return Reply(503, why)
         if not force and (busy := self.busy(view)) is not None:
             return Reply(503, busy)
         if (conflict := self._needed_as_candidate(view)) is not None:
             return Reply(409, conflict)
-        loss_accepted = bool(command.body.get("accept_data_loss"))
-        keep_data = bool(command.body.get("keep_data"))
         request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, keep_data, by=command.requested_by)
         return self.await_job(command, request, results.rebuilding)
 
@@ -306,7 +299,7 @@ class CommandExecutor:
         now = datetime.fromtimestamp(self._clock.wall(), UTC)
         if view.cluster is None or request_conflicts.against_stop_of(view.cluster, self.name, now) is None:
             return None
-        return request_conflicts.against_stop_of(self.store.read(budget=self.budget()), self.name, now)
+        return request_conflicts.against_stop_of(self.read_cluster(), self.name, now)
 
     def busy(self, view: View) -> str | None:
         """Names the job or request in progress, if any. The last cycle's view lacks a job that this cycle started."""
@@ -315,7 +308,9 @@ class CommandExecutor:
             return f"{job.job.name} {ApiAnswer.BUSY}"
         return f"another request {ApiAnswer.BUSY}" if self._waiting_request is not None else None
 
-    def await_job(self, command: Command, request: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
+    def await_job(
+        self, command: Command[Any], request: MemberRequest, reply: Callable[[JobState], Reply | None]
+    ) -> Reply | None:
         """Gives the request to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:

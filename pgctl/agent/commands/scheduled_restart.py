@@ -3,7 +3,6 @@
 A restart may require a role, a server version below a given one, or a pending restart.
 """
 
-from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -13,6 +12,7 @@ from pgctl.model.member import ScheduledRestart, Stage
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Wall, version_number
+from pgctl.rest.operations import Restart
 
 STALE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""
@@ -28,14 +28,18 @@ class Dropped(NamedTuple):
     why: str
 
 
-def from_body(body: Mapping[str, object], view: View, by: str) -> ScheduledRestart:
-    """Reads the request's body. `schedule` is empty for an immediate restart."""
+def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
+    """Returns the restart that is asked for. Its `schedule` is empty for an immediate one."""
     postmaster = view.server.postmaster
-    started, timeout = postmaster.start_time if postmaster else None, json_values.seconds(body.get("timeout"))
-    stage = Stage.WAITING if body.get("in_turn") else None
-    if stage is not None and body.get("restart_pending"):
+    started = postmaster.start_time if postmaster else None
+    if request.in_turn and request.restart_pending:
         started = None  # another restart may leave settings pending, and the leader must not get them first
-    return json_values.record(ScheduledRestart, body, postmaster_start_time=started, timeout=timeout, by=by, stage=stage)
+    at, _ = json_values.timestamp(request.schedule)
+    conditions = (request.role, request.postgres_version, request.restart_pending)
+    stage = Stage.WAITING if request.in_turn else None
+    return ScheduledRestart(
+        at.isoformat() if at else "", started, *conditions, json_values.seconds(request.timeout), by, stage
+    )
 
 
 def unmet(restart: ScheduledRestart, view: View) -> str | None:

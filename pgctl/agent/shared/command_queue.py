@@ -6,9 +6,11 @@ The REST server has validated each as far as the published state allowed; nothin
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from typing import Any, Generic
 
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.primitives.units import Instant
+from pgctl.rest.operation import Operation, Q
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -26,24 +28,30 @@ class Reply:
     headers: Mapping[str, str] = field(default_factory=dict)
 
 
+class Refused(Exception):
+    """Ends a request with this reply."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.reply = Reply(status, text)
+
+
 @dataclass(frozen=True, slots=True)
-class Command:
-    """A valid request to change something. `path` is its first segment with a slash, such as `/restart`.
+class Command(Generic[Q]):
+    """A valid request for an operation.
 
     Any thread may call `reply` at any time. Only the first call counts, and at `deadline` the client gets 503. `query` holds
     the first value of each parameter. `requested_by` describes the sender. `may_name_programs` is true if the client is on
-    this host or has logged in. `act` names the method of `CommandExecutor` that carries the command out.
+    this host or has logged in.
     """
 
-    method: str
-    path: str
-    query: Mapping[str, str]
-    body: Mapping[str, object]
-    act: str
+    operation: Operation[Q, Any]
+    body: Q
     reply: Callable[[Reply], None]
     deadline: Instant = Instant(0)
     requested_by: str = ""
     may_name_programs: bool = True
+    query: Mapping[str, str] = field(default_factory=dict)
 
 
 class CommandQueue:
@@ -51,9 +59,9 @@ class CommandQueue:
 
     def __init__(self, wakeup: Wakeup) -> None:
         self._wakeup = wakeup
-        self._commands: deque[Command] = deque()
+        self._commands: deque[Command[Any]] = deque()
 
-    def put(self, command: Command) -> bool:
+    def put(self, command: Command[Any]) -> bool:
         """Queues the command. Returns False if the queue is full."""
         if len(self._commands) >= MAX_WAITING:
             return False
@@ -61,7 +69,7 @@ class CommandQueue:
         self._wakeup.set()
         return True
 
-    def take(self) -> Command | None:
+    def take(self) -> Command[Any] | None:
         """Removes the oldest command."""
         return self._commands.popleft() if self._commands else None
 

@@ -2,20 +2,19 @@
 
 import logging
 import threading
-from collections.abc import Callable, Mapping
+from collections import defaultdict
 from functools import partial
 
-from pgctl.agent.shared.command_queue import JSON, Command, Reply
+from pgctl.agent.shared.command_queue import JSON, Command, Refused, Reply
+from pgctl.agent.shared.handlers import Handler
 from pgctl.agent.shared.services import SharedServices
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.threads import Call
+from pgctl.rest.operation import A, Q
 
 log = logging.getLogger(__name__)
 
-Document = Mapping[str, object]
-Answer = Callable[[SharedServices, Command], Document | str]
-"""Does the work of a long command. Raises PgctlError. Paths with the same function run one after the other."""
 
 _MOST = 5
 """How many commands of one kind may run or wait. It is more than one so that a command repeated after Ctrl-C is accepted."""
@@ -24,36 +23,38 @@ _MOST = 5
 class LongCommands:
     """The loop's thread uses this. Each command has a thread; those of one kind run one after the other."""
 
-    def __init__(self, services: SharedServices, answers: Mapping[str, Answer]) -> None:
-        """`answers` has the function for each path."""
+    def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._answers = answers
-        self._turns = {answer: threading.Lock() for answer in answers.values()}
+        self._turns: defaultdict[str, threading.Lock] = defaultdict(threading.Lock)
         self._calls: list[Call[None]] = []
 
-    def begin(self, command: Command) -> Reply | None:
+    def begin(self, handler: Handler[Q, A], command: Command[Q]) -> Reply | None:
         """Starts the command, which is answered when it is done. Returns a refusal if too many are running."""
+        path = command.operation.path
         self._calls = [call for call in self._calls if not call.ended.is_set()]
-        if sum(call.name == command.path for call in self._calls) >= _MOST:
+        if sum(call.name == path for call in self._calls) >= _MOST:
             return Reply(503, "too many of these commands are under way")
+        run = partial(self._run, handler, command, self._turns[handler.turn or path])
         try:
-            self._calls.append(self._services.tasks.spawn(command.path, partial(self._run, command)))
+            self._calls.append(self._services.tasks.spawn(path, run))
         except RuntimeError as error:  # no thread can be created
             return Reply(503, f"the command could not start: {error}")
         return None
 
-    def _run(self, command: Command) -> None:
+    def _run(self, handler: Handler[Q, A], command: Command[Q], turn: threading.Lock) -> None:
+        assert handler.beside_loop is not None
         services = self._services
-        answer = self._answers[command.path]
-        with self._turns[answer]:
+        with turn:
             if services.tasks.stopped() or services.clock.now() >= command.deadline:  # the client has been answered
                 return
             try:
-                found = answer(services, command)
-                reply = Reply(200, found) if isinstance(found, str) else Reply(200, json_values.dump(found), JSON)
+                answer = handler.operation.write_answer(handler.beside_loop(services, command))
+                reply = Reply(200, answer) if isinstance(answer, str) else Reply(200, json_values.dump(answer), JSON)
+            except Refused as refused:
+                reply = refused.reply
             except PgctlError as error:
                 reply = Reply(403 if isinstance(error, RequestRefused) else 503, error.with_hint)
             except Exception:
-                log.exception("an unexpected error in %s", command.path)
+                log.exception("an unexpected error in %s", command.operation.path)
                 reply = Reply(500, "internal error: the member's log has the details")
             command.reply(reply)

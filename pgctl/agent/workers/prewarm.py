@@ -2,19 +2,17 @@
 
 import logging
 from collections.abc import Callable, Collection
-from typing import cast
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
-from pgctl.model.hot_pages import LONGEST, Region
-from pgctl.model.values import json_values
+from pgctl.model.hot_pages import LONGEST
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.run import Cancelled
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds, show_bytes, show_list
-from pgctl.rest import schema
+from pgctl.rest import operations
 from pgctl.rest.client import ApiCall, CallResult
+from pgctl.rest.operations import Prewarm, Prewarmed
 
 log = logging.getLogger(__name__)
 
@@ -53,8 +51,7 @@ def _warm(
     if not regions or left <= 0:
         return
     tell_step(f"waiting for {show_list(list(urls))} to read the hot pages; clients continue")
-    body = {"timeout": left, "regions": regions}
-    calls = [ApiCall(name, url, "POST", schema.PREWARM, body) for name, url in urls.items()]
+    calls = [ApiCall.of(name, url, operations.PREWARM, Prewarm(left, regions)) for name, url in urls.items()]
     for call, pending in [(call, services.client.begin(call, budget=left)) for call in calls]:
         result = pending.answer(Seconds(0))
         while result is None and services.clock.now() < deadline:
@@ -69,20 +66,20 @@ def _describe(result: CallResult) -> str:
         return f"may not have read the hot pages: {result.problem}"
     if result.response.status in _UNKNOWN_ROUTE:
         return "cannot read the hot pages, because it runs Patroni or an earlier pgctl"
-    if result.response.status != 200:
+    if (answer := operations.PREWARM.read_answer(result.response.text)) is None:
         return f"could not read the hot pages: {result.response.text.strip()}"
-    size = show_bytes(json_values.number(result.document.get("bytes")))
-    if json_values.flag(result.document.get("complete")):
+    size = show_bytes(answer.bytes)
+    if answer.complete:
         return f"has read the hot pages  size={size}"
     return f"has read as many hot pages as prewarm_timeout and its memory allow  size={size}"
 
 
-def read_pages(services: SharedServices, command: Command) -> Document:
+def read_pages(services: SharedServices, command: Command[Prewarm]) -> Prewarmed:
     """Fills at most half of the memory, or the last pages would evict the first and hottest. Raises ServerError."""
     size, complete = prewarm.read_into_cache(
         services.server.instance.data_dir,
-        cast(list[Region], command.body["regions"]),
+        command.body.regions,
         services.published_state.last_view.host.memory // 2,
         lambda: services.tasks.stopped() or services.clock.now() >= command.deadline - _TIME_TO_ANSWER,
     )
-    return {"bytes": size, "complete": complete}
+    return Prewarmed(size, complete)

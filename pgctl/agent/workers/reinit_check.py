@@ -4,18 +4,17 @@ from dataclasses import replace
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
 from pgctl.ha.actions import data
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import ReinitRequest, was_read
 from pgctl.postgresql import run
 from pgctl.primitives.errors import PgctlError
+from pgctl.rest.operations import Reinitialize, ReinitializePlan
 
 
-def check(services: SharedServices, command: Command) -> Document:
+def check(services: SharedServices, command: Command[Reinitialize]) -> ReinitializePlan:
     """Plans the job that the same body would start as a request to reinitialize. Raises PgctlError."""
-    from_leader = bool(command.body.get("from_leader"))
-    request = ReinitRequest(0, from_leader=from_leader, loss_accepted=bool(command.body.get("accept_data_loss")))
+    request = ReinitRequest(0, from_leader=command.body.from_leader, loss_accepted=command.body.accept_data_loss)
     view = replace(services.published_state.last_view, member_request=request)
     if not was_read(view):
         raise PgctlError("the DCS cannot be read, so the source of a clone is not known")
@@ -24,4 +23,4 @@ def check(services: SharedServices, command: Command) -> Document:
     plan = server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
     # A job that `force` would cancel may have moved the data. The new job plans again when they are back.
     in_flux = view.running is not None and view.running.owns is Owns.DATA
-    return {"data_go_first": plan.data_go_first, "refusal": None if in_flux else plan.refusal}
+    return ReinitializePlan(plan.data_go_first, None if in_flux else plan.refusal)

@@ -10,7 +10,8 @@ from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
 from pgctl.model import health
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations
+from pgctl.rest.operations import Forget
 
 log = logging.getLogger(__name__)
 
@@ -33,9 +34,7 @@ def _forget_removed(services: SharedServices) -> None:
     for name in sorted(services.store.removed(gone, budget=_WITHIN) if gone else ()):
         until = Instant(services.clock.now() + _EVERY)
         answered = partial(_log_reply, name)
-        services.command_queue.put(
-            Command("POST", schema.FORGET, {}, {"member": name}, "forget", answered, until, requested_by="scaling down")
-        )
+        services.command_queue.put(Command(operations.FORGET, Forget(name), answered, until, requested_by="scaling down"))
 
 
 def _log_reply(name: str, reply: Reply) -> None:

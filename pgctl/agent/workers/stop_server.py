@@ -4,12 +4,13 @@ from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.units import Instant
+from pgctl.rest.operation import DryRun
 
 _CHECKPOINT_WITHIN = 120.0
 """Seconds without progress."""
 
 
-def stop(services: SharedServices, command: Command) -> str:
+def stop(services: SharedServices, command: Command[DryRun]) -> str:
     """Raises ServerError."""
     server = services.server
     if server.is_running():

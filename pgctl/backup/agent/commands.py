@@ -1,9 +1,13 @@
-"""Carries out the requests to recover, and to hand the cluster over to the member that has recovered."""
+"""Checks and carries out the requests to recover, and to hand the cluster over to the member that has recovered."""
 
 from datetime import datetime
 
+from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.commands.execute import CommandExecutor
-from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.command_queue import Command, Refused, Reply
+from pgctl.agent.shared.handlers import ChangeRequest, TimeLimit
+from pgctl.backup import operations
+from pgctl.backup.operations import Target
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import JobState, View
@@ -12,13 +16,33 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.peer_status import PeerStatus
 
 
-def recover(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
-    to = str(command.body["to"])
-    if "candidate" in command.body:
-        return _hand_over(executor, command, to)
+def _require_past(to: datetime, now: float) -> None:
+    if to.timestamp() > now:
+        raise Refused(422, "the recovery target is in the future")
+
+
+def check_target(change: ChangeRequest[Target]) -> None:
+    _require_past(change.body.to, change.wall)
+    cluster_of(change)
+
+
+def check_recovery(change: ChangeRequest[Target]) -> None:
+    _require_past(change.body.to, change.wall)
+    cluster = cluster_of(change)
+    if cluster.leader_name == change.snapshot.view.me and len(cluster.members) > 1:
+        raise Refused(503, "I am the leader: point-in-time recovery runs on another member")
+
+
+def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
+    _require_past(datetime.fromisoformat(change.body.restored_to), change.wall)
+    return TimeLimit(2 * max(10.0, change.snapshot.view.settings.loop_wait))
+
+
+def recover(executor: CommandExecutor, command: Command[Target], view: View) -> Reply | None:
+    """Has this member recover to the target. It looks for a suitable backup before it changes anything."""
     if (busy := executor.busy(view)) is not None:
         return Reply(503, busy)
-    request = RecoverRequest(executor.next_id, datetime.fromisoformat(to), by=command.requested_by)
+    request = RecoverRequest(executor.next_id, command.body.to, by=command.requested_by)
     return executor.await_job(command, request, _recovering)
 
 
@@ -29,19 +53,20 @@ def _recovering(job: JobState) -> Reply | None:
     return Reply(200, "recovery started") if job.state is not None else None
 
 
-def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | None:
-    """Switches over to a member that has recovered to `to`. The cluster loses all later writes; this host keeps its data."""
-    cluster, name = executor.store.read(budget=executor.budget()), str(command.body["candidate"])
+def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _view: View) -> Reply | None:
+    """Switches over to a member that has recovered. The cluster loses all later writes; this host keeps its data."""
+    cluster = executor.read_cluster()
+    request = command.body._replace(by=command.requested_by)
+    name = request.candidate or ""
     if (why := blocker(cluster, executor.name)) is not None:
         return Reply(409, why)
     executor.check_set_aside()
-    if command.body.get("dry_run"):
+    if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")
     member = cluster.member(name)
     (candidate,) = executor.client.status([(name, (member and member.api_url) or "")], budget=executor.budget(2.0))
-    if (why := unready(candidate, to)) is not None:
+    if (why := unready(candidate, request.restored_to)) is not None:
         return Reply(409, why)
-    request = FailoverRequest(None, name, by=command.requested_by, restored_to=to)
     written = executor.write_request(cluster, request)
     if not isinstance(written, Applied):
         return Reply(503, "another switchover or failover was requested meanwhile")

@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
+from pgctl.backup.operations import ArchiveCheck
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.served import Goal
@@ -23,28 +23,28 @@ class _Check:
         self._polled = services.clock.now()
         self._ended = threading.Event()
         self._progress = "beginning"
-        self._result: Document = {"error": "internal error", "hint": "The member's log has the details."}
+        self._result = ArchiveCheck(error="internal error", hint="The member's log has the details.")
 
     def abandoned(self) -> bool:
         return self._services.tasks.stopped() or self._services.clock.now() - self._polled > _ABANDONED_AFTER
 
-    def poll(self) -> Document:
+    def poll(self) -> ArchiveCheck:
         self._polled = self._services.clock.now()
-        return self._result if self._ended.wait(_ANSWER_WITHIN) else {"progress": self._progress}
+        return self._result if self._ended.wait(_ANSWER_WITHIN) else ArchiveCheck(progress=self._progress)
 
     def run(self) -> None:
         instance = replace(self._services.server.configured(), progress=self._tell, cancelled=self.abandoned)
         try:
             check = partial(base_backup.prepare, instance, self._goal, dry_run=True)
             found = sources.first_that_serves(instance, sources.every(instance), check)
-            self._result = {
-                "archive": str(found.source),
-                "backup": found.backup._asdict(),
-                "segments": found.wal.segments,
-                "backup_verified": found.source.can_verify,
-            }
+            self._result = ArchiveCheck(
+                archive=str(found.source),
+                backup=found.backup,
+                segments=found.wal.segments,
+                backup_verified=found.source.can_verify,
+            )
         except ServerError as error:
-            self._result = {"error": error.message, "detail": error.detail, "hint": error.hint}
+            self._result = ArchiveCheck(error=error.message, detail=error.detail, hint=error.hint)
         finally:
             self._ended.set()
 
@@ -56,7 +56,7 @@ _checks: dict[str, _Check] = {}
 """By the name that the client chose. Requests take turns, so it needs no lock."""
 
 
-def poll(services: SharedServices, name: str, goal: Goal) -> Document:
+def poll(services: SharedServices, name: str, goal: Goal) -> ArchiveCheck:
     """Begins the check of that name, or returns its progress or its result. Raises ServerError."""
     for each in [each for each, check in _checks.items() if check.abandoned()]:
         del _checks[each]
@@ -68,6 +68,6 @@ def poll(services: SharedServices, name: str, goal: Goal) -> Document:
         _checks[name] = _Check(services, goal)
         services.tasks.spawn("dry run", _checks[name].run)
     found = _checks[name].poll()
-    if "progress" not in found:
+    if found.progress is None:
         del _checks[name]
     return found

@@ -1,18 +1,19 @@
 """What base backups and point-in-time recovery add to the agent."""
 
 import logging
+from functools import partial
 
-from pgctl.agent.api.access import Level
-from pgctl.agent.api.validation.request import Route
 from pgctl.agent.extension import Extension
-from pgctl.backup import repository
-from pgctl.backup.agent import archive_watch, commands, jobs, listing, requests, scheduler, validation
+from pgctl.agent.shared.handlers import Handler
+from pgctl.backup import operations, repository
+from pgctl.backup.agent import archive_watch, commands, jobs, listing, requests, scheduler
+from pgctl.backup.operations import UsedArchive
 from pgctl.backup.postgresql import recover_beside, replay
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import copy_isolation
 from pgctl.primitives.errors import ServerError
-from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
@@ -27,20 +28,24 @@ def _clean_up(instance: Instance) -> None:
 
 EXTENSION = Extension(
     jobs={Recover: jobs.in_place, RecoverBeside: jobs.beside, ReplayRepositories: jobs.replay_repositories},
-    routes={
-        ("POST", schema.RECOVER): Route(Level.ADMINISTER, validation.recover, "recover"),
-        ("POST", schema.BACKUPS): Route(Level.OPERATE, validation.backups, "begin_long"),
-        ("POST", schema.BACKUP): Route(Level.OPERATE, requests.validate_run, "begin_long"),
-        ("POST", schema.BACKUP_CHECK): Route(Level.OPERATE, requests.validate_check, "begin_long"),
-        ("POST", schema.BACKUP_REPOSITORY): Route(Level.ADMINISTER, requests.validate_step, "begin_long"),
-    },
-    commands={"recover": commands.recover},
-    long_commands={
-        schema.BACKUPS: listing.answer,
-        schema.BACKUP: requests.request_run,
-        schema.BACKUP_CHECK: requests.check_now,
-        schema.BACKUP_REPOSITORY: requests.take_step,
-    },
+    handlers=(
+        Handler(operations.CHECK_HANDOVER, in_loop=commands.hand_over, check=commands.check_handover),
+        Handler(operations.HAND_OVER, in_loop=commands.hand_over, check=commands.check_handover),
+        Handler(operations.RECOVER, in_loop=commands.recover, check=commands.check_recovery),
+        Handler(operations.CHECK_ARCHIVE, beside_loop=listing.check_archive, check=commands.check_target),
+        Handler(operations.LIST_FOR_TARGET, beside_loop=listing.for_target, check=commands.check_target),
+        Handler(operations.LIST_LINKS, beside_loop=lambda services, _: copy_isolation.find(services.instance())),
+        Handler(operations.NAME_ARCHIVE, beside_loop=lambda *_: UsedArchive("".join(jobs.restored_from))),
+        Handler(
+            operations.LIST_BACKUPS, beside_loop=lambda services, _: listing.read(services.server, services.tasks.stopped)
+        ),
+        Handler(operations.REQUEST_RUN, beside_loop=requests.request_run, check=requests.check_run),
+        Handler(operations.READ_REPOSITORY, beside_loop=requests.read_repository, check=requests.require_enabled),
+        Handler(operations.CHECK_REPOSITORY, beside_loop=partial(requests.try_proposal, requests.check_host)),
+        Handler(operations.CREATE_REPOSITORY, beside_loop=partial(requests.try_proposal, requests.create_stanza)),
+        Handler(operations.INSTALL_KEYS, beside_loop=requests.install_keys),
+        Handler(operations.SHARE_KEYS, beside_loop=requests.share_keys),
+    ),
     clone_methods={repository.CLONE_METHOD: replay.clone},
     probes=(archive_watch.with_hole,),
     cleanups=(_clean_up,),

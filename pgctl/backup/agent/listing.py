@@ -1,21 +1,22 @@
 """Lists the base backups in the archive: on request, and periodically on the leader for the time of the last one."""
 
 from dataclasses import replace
+from datetime import datetime
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
-from pgctl.agent.workers.long_commands import Document
 from pgctl.backup import repository
-from pgctl.backup.agent import dry_run, jobs
+from pgctl.backup.agent import dry_run
+from pgctl.backup.operations import ArchiveCheck, Target
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
-from pgctl.backup.rules.catalog import BackupList, write_backups
+from pgctl.backup.rules import catalog, served
+from pgctl.backup.rules.catalog import BackupList
 from pgctl.backup.rules.served import Goal
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, with_reading
 from pgctl.model.server import LastBackup
-from pgctl.postgresql.operations import copy_isolation
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
@@ -26,16 +27,20 @@ _EVERY = 600.0
 _FIRST = 10.0
 
 
-def answer(services: SharedServices, command: Command) -> Document:
-    if command.body.get("links"):
-        return _links(services)
-    if command.body.get("used"):
-        return {"used": "".join(jobs.restored_from)}
-    goal, check = command.body.get("goal"), command.body.get("check")
-    if not isinstance(goal, Goal):
-        return write_backups(read(services.server, services.tasks.stopped))
-    if check:
-        return dry_run.poll(services, str(check), goal)
+def _goal(services: SharedServices, to: datetime) -> Goal:
+    cluster = services.published_state.last_cluster
+    assert cluster is not None, "the request was checked"
+    view = with_reading(services.published_state.last_view, cluster)
+    return Goal(to, catalog.present_line(cluster), served.known(cluster), served.archiver(view))
+
+
+def check_archive(services: SharedServices, command: Command[Target]) -> ArchiveCheck:
+    return dry_run.poll(services, command.body.check, _goal(services, command.body.to))
+
+
+def for_target(services: SharedServices, command: Command[Target]) -> BackupList:
+    """Lists the backups of the first archive that can serve the target, and the timeline of that time."""
+    goal = _goal(services, command.body.to)
     instance = services.instance()
     archives = sources.every(instance)
 
@@ -47,13 +52,7 @@ def answer(services: SharedServices, command: Command) -> Document:
             base_backup.choose(instance, goal, source, backups, line)
         return BackupList(str(source), backups, line)
 
-    return write_backups(sources.first_that_serves(instance, archives, listed))
-
-
-def _links(services: SharedServices) -> Document:
-    """Lists what in this member's data acts on other systems, for `pgctl recover --only`."""
-    links = copy_isolation.find(services.instance())
-    return {"active": [link._asdict() for link in links.active], "unknown": list(links.unknown)}
+    return sources.first_that_serves(instance, archives, listed)
 
 
 def task(services: SharedServices) -> Task:

@@ -4,12 +4,13 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
-from pgctl.backup import contents, kinds, ownership, repository, schedule
+from pgctl.backup import contents, kinds, operations, ownership, repository, schedule
 from pgctl.backup.agent import history_record
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.histories import Histories
+from pgctl.backup.operations import OfRepository
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -19,7 +20,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.server import LastBackup
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
 from pgctl.rest.client import ApiCall
 
 log = logging.getLogger(__name__)
@@ -168,9 +168,10 @@ class Checks:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
         others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
         of_partner = [each for each in health.of_partner(view.cluster) if each.api_url]
-        body = {"step": "share", "which": self._handle.ordinal, "to": view.me}
         for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
-            call = ApiCall(member.name, member.api_url or "", "POST", schema.BACKUP_REPOSITORY, body)
+            call = ApiCall.of(
+                member.name, member.api_url, operations.SHARE_KEYS, OfRepository(self._handle.ordinal, view.me)
+            )
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return

@@ -6,139 +6,118 @@ accounts cannot be told to send the cluster's data elsewhere.
 
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of, cluster_of
-from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.api.validation.request import cluster_of
+from pgctl.agent.shared.command_queue import Command, Refused
+from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
-from pgctl.backup import contents, repository, schedule
+from pgctl.backup import contents, operations, repository, schedule
 from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
+from pgctl.backup.operations import Contents, OfRepository, Proposal, RunRequest, RunRequested
 from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import ReadView, was_read
-from pgctl.model import backup as backups
 from pgctl.model import health
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState
+from pgctl.model.backup import RESTORE_TEST, Ordinal, RepositoryState
 from pgctl.model.values import json_values
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives.errors import PeerError, RequestRefused, ServerError
-from pgctl.rest import schema
-from pgctl.rest.client import ApiCall
+from pgctl.primitives.errors import RequestRefused, ServerError
 
-_WITHIN = 90.0
-_STEPS = ("check", "create", "install", "share")
 _ARCHIVING = ("archive_mode", "archive_command", "archive_library")
 
 
-def _ordinal_in(body: Mapping[str, object]) -> Ordinal:
-    """The repository that a request is about. Raises Refused."""
-    if body.get("which", Ordinal.FIRST) not in tuple(Ordinal):
-        raise Refused(400, f"which should be {' or '.join(Ordinal)}")
-    return Ordinal(str(body.get("which", Ordinal.FIRST)))
-
-
-def _handle(services: SharedServices, command: Command) -> RepositoryHandle:
-    return RepositoryHandle(services, _ordinal_in(command.body))
-
-
-def _require_enabled(change: ChangeRequest, ordinal: Ordinal) -> None:
+def require_enabled(change: ChangeRequest[RunRequest] | ChangeRequest[OfRepository]) -> None:
     settings = cluster_of(change).settings
     if not repository.in_use(settings):
         raise Refused(409, "the cluster takes no backups: run `pgctl backup enable`")
-    if not repository.in_use(settings, ordinal):
+    if not repository.in_use(settings, change.body.which):
         raise Refused(409, "the cluster has no second repository: run `pgctl backup enable --second`")
 
 
-def validate_run(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=False)
-    kind, ordinal = body.get("kind", INCREMENTAL), _ordinal_in(body)
-    if kind not in (FULL, INCREMENTAL, RESTORE_TEST):
-        raise Refused(400, f"kind should be {FULL}, {INCREMENTAL} or {RESTORE_TEST}")
-    _require_enabled(change, ordinal)
+def check_run(change: ChangeRequest[RunRequest]) -> None:
+    kind, ordinal = change.body
+    require_enabled(change)
     if kind == RESTORE_TEST and cluster_of(change).backup.of(ordinal).last_backup is None:
         raise Refused(409, "there is no backup yet: run `pgctl backup now`")
     if kind == RESTORE_TEST and not schedule.testers(cluster_of(change)):
         raise Refused(409, "a restore is tested on a standby that streams, and there is none")
-    return accepted(change, {"kind": kind, "which": ordinal}, _WITHIN)
 
 
-def request_run(services: SharedServices, command: Command) -> Document:
-    """Notes the request in the DCS, where it outlives a failover. The run will have a number after `runs`."""
-    kind = str(command.body["kind"])
+def request_run(services: SharedServices, command: Command[RunRequest]) -> RunRequested:
+    """Notes the request in the DCS, where it outlives a failover."""
+    kind, ordinal = command.body
 
     def change(state: RepositoryState) -> RepositoryState:
         if kind == RESTORE_TEST:
             return state._replace(test_requested=True)
         return state._replace(requested=schedule.stronger(state.requested, kind))
 
-    return {"runs": _handle(services, command).update(change).runs, "which": command.body["which"]}
+    return RunRequested(RepositoryHandle(services, ordinal).update(change).runs, ordinal)
 
 
-def validate_check(change: ChangeRequest) -> AcceptedCommand:
-    ordinal = _ordinal_in(body_of(change, required=False))
-    _require_enabled(change, ordinal)
-    return accepted(change, {"which": ordinal}, _WITHIN)
-
-
-def check_now(services: SharedServices, command: Command) -> Document:
+def read_repository(services: SharedServices, command: Command[OfRepository]) -> Contents:
     """Reads the repository, and answers with its part of the document and with its backups."""
-    handle = _handle(services, command)
+    handle = RepositoryHandle(services, command.body.which)
     view = handle.view()
     if not is_primary(view):
         raise ServerError("only the primary checks the repository")
     state, archive = repository_checks.check(handle, view)
-    listed = [backups.to_mapping(each.run) for each in archive.stored] if archive else []
-    return {**backups.to_mapping(state), "backups": listed, "which": handle.ordinal}
+    return Contents(state, tuple(each.run for each in archive.stored) if archive else (), handle.ordinal)
 
 
-def validate_step(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=True)
-    if body.get("step") not in _STEPS:
-        raise Refused(400, f"step should be one of {', '.join(_STEPS)}")
-    _ordinal_in(body)
-    cluster_of(change)
-    return accepted(change, body, _WITHIN)
-
-
-def take_step(services: SharedServices, command: Command) -> Document:
-    """One step of `pgctl backup enable`, or the same for a member that has joined."""
-    step, handle = command.body["step"], _handle(services, command)
-    instance, view = handle.instance(), handle.view()
-    if not was_read(view):
-        raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
-    state = services.store.read_backup(budget=STORE_WITHIN)[0].of(handle.ordinal)
-    if step == "share":
-        _share(handle, view, state, str(command.body.get("to")))
-        return {}
-    given = repository.read(command.body.get("repository"))
-    if given.digest != (state.configuration if step == "install" else state.proposed):
-        raise RequestRefused("the DCS does not name this repository", hint="Another `pgctl backup enable` may be running.")
-    if step == "install":
-        PgBackRest(instance, given, pgbackrest.directory_of(instance, handle.ordinal)).write_files()
-        return {}
+def try_proposal(
+    step: Callable[[PgBackRest, ReadView, RepositoryState], HostCheck], services: SharedServices, command: Command[Proposal]
+) -> HostCheck:
+    """Takes a step of `pgctl backup enable` with a repository that is not in use yet."""
+    given = command.body.repository
+    handle, view, state = _read_state(services, command.body.which)
+    _require_named(given, state.proposed)
     try:
         _require_apart(handle, view, given)
-        with _proposed(instance, given) as tool:
-            return (_check(tool, view, state) if step == "check" else _create(tool, view))._asdict()
+        with _proposed(handle.instance(), given) as tool:
+            return step(tool, view, state)
     except ServerError as error:
-        return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))._asdict()
+        return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))
 
 
-def _share(handle: RepositoryHandle, view: ReadView, state: RepositoryState, name: str) -> None:
-    own = pgbackrest.read_own(handle.services.server.instance, handle.ordinal)
+def install_keys(services: SharedServices, command: Command[Proposal]) -> HostCheck:
+    handle, _, state = _read_state(services, command.body.which)
+    _require_named(command.body.repository, state.configuration)
+    instance = handle.instance()
+    PgBackRest(instance, command.body.repository, pgbackrest.directory_of(instance, handle.ordinal)).write_files()
+    return HostCheck()
+
+
+def share_keys(services: SharedServices, command: Command[OfRepository]) -> HostCheck:
+    ordinal, name = command.body
+    _, view, state = _read_state(services, ordinal)
+    own = pgbackrest.read_own(services.server.instance, ordinal)
     member = health.at_either_site(view.cluster, name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
-    body = {"step": "install", "which": handle.ordinal, "repository": own.as_mapping()}
-    call = ApiCall(name, member.api_url, "POST", schema.BACKUP_REPOSITORY, body)
-    if (answer := handle.services.client.call(call, budget=STORE_WITHIN)).status != 200:
-        raise PeerError(f"{name} did not take the keys", detail=answer.text)
+    failed = f"{name} did not take the keys"
+    return services.client.ask(
+        member, operations.INSTALL_KEYS, Proposal(own, ordinal), budget=STORE_WITHIN, otherwise=failed
+    )
+
+
+def _read_state(services: SharedServices, ordinal: Ordinal) -> tuple[RepositoryHandle, ReadView, RepositoryState]:
+    handle = RepositoryHandle(services, ordinal)
+    view = handle.view()
+    if not was_read(view):
+        raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
+    return handle, view, services.store.read_backup(budget=STORE_WITHIN)[0].of(ordinal)
+
+
+def _require_named(given: Repository, digest: str) -> None:
+    if given.digest != digest:
+        raise RequestRefused("the DCS does not name this repository", hint="Another `pgctl backup enable` may be running.")
 
 
 def _require_apart(handle: RepositoryHandle, view: ReadView, given: Repository) -> None:
@@ -164,7 +143,7 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
         shutil.rmtree(tool.directory, ignore_errors=True)
 
 
-def _check(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
+def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
     """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
     instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
@@ -205,7 +184,7 @@ def _require_unpinned(instance: Instance) -> None:
                 raise ServerError(f"{name} is set by {place}", hint=hint)
 
 
-def _create(tool: PgBackRest, view: ReadView) -> HostCheck:
+def create_stanza(tool: PgBackRest, view: ReadView, _state: RepositoryState) -> HostCheck:
     """Creates the stanza, on the primary. Nothing else does, as an empty directory may be a mount point without its disk."""
     for name in probe.read(tool):
         probe.remove(tool, name)

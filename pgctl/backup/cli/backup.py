@@ -4,24 +4,19 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import click
 
-from pgctl.backup import repository
+from pgctl.backup import operations, repository
 from pgctl.backup.cli import bootstrap, enable, runs
-from pgctl.backup.rules import catalog
+from pgctl.backup.operations import OfRepository
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import backup as backups
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
 from pgctl.model.cluster import Cluster
-from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, PgctlError, split_hint
+from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Wall, show_bytes, show_seconds
-from pgctl.rest import schema
 
-_LISTED_WITHIN = 70.0
 _no_wait = click.option("--no-wait", is_flag=True, help="Return once it is requested.")
 
 
@@ -42,15 +37,13 @@ def list_(context: CommandContext, cluster: str | None) -> ExitCode:
 
 def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[RepositoryState, list[Run]]:
     """Has the leader read a repository, and returns its state and its backups. Without an answer the DCS has the state."""
-    leader, body = cluster.leader_member, {"which": ordinal}
+    leader = cluster.leader_member
     context.print_status(ordinal.about("reading the repository"))
-    result = leader and member_operations.call(context, leader, "POST", schema.BACKUP_CHECK, body, _LISTED_WITHIN)
+    result = leader and member_operations.call(context, leader, operations.READ_REPOSITORY, OfRepository(ordinal))
     why = result.text if result else "there is no leader"
-    if result and result.outcome is RequestOutcome.DONE:
-        answer = json_values.fields(json_values.load(result.body))
-        if answer.get("which", Ordinal.FIRST) == ordinal:
-            listed = [json_values.record(Run, row) for row in json_values.rows(answer.get("backups"))]
-            return backups.read_repository(answer), listed
+    if result and (contents := result.read(operations.READ_REPOSITORY)):
+        if contents.which == ordinal:
+            return contents.state, list(contents.backups)
         why = "the leader's agent is too old for it"
     state = cluster.backup.of(ordinal)
     since = _time(state.checked_at) or "never"
@@ -61,10 +54,10 @@ def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[
 def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
     """The backups that the user's own tool has taken."""
     leader = cluster.leader_member
-    result = leader and member_operations.call(context, leader, "POST", schema.BACKUPS, None, _LISTED_WITHIN)
-    found = catalog.read_backups(result.body) if result else None
+    result = leader and member_operations.call(context, leader, operations.LIST_BACKUPS, None)
+    found = result.read(operations.LIST_BACKUPS) if result else None
     if found is None:
-        why = split_hint(result.text)[0] if result else "there is no leader to ask for an archive of your own"
+        why = str(result.failure) if result else "there is no leader to ask for an archive of your own"
         raise PgctlError(f"{cluster.scope} takes no backups", detail=why, hint="Run `pgctl backup enable REPOSITORY`.")
     listed = [Run("", ended=each.ended, label=each.label, size=each.size) for each in found.backups]
     table = _table(listed)

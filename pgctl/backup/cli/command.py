@@ -4,6 +4,7 @@ from datetime import datetime
 
 import click
 
+from pgctl.backup import operations
 from pgctl.backup.cli import follow, plan
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
@@ -13,12 +14,7 @@ from pgctl.cli.output import formats, prompt, times
 from pgctl.model import addresses, outside_links
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.outside_links import Link, Links
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, UsageError
-from pgctl.rest import schema
-
-_LINKS_WITHIN = 70.0
 
 
 @options.command("recover")
@@ -51,7 +47,7 @@ def recover(
     statuses = member_operations.ask_status(context, found.members)
     member = plan.select_member(found, statuses, name, to, only=only)
     if dry_run:
-        permission.check(context, (member,), schema.RECOVER)
+        permission.check(context, (member,), operations.RECOVER.path)
     there = any(follow.holds(status, to) for status in statuses if status.name == member.name)
     wanted = None if there else plan.make(context, found, member, to)
     if not only:
@@ -108,14 +104,11 @@ def _finish(context: CommandContext, before: Cluster, member: Member, to: dateti
 
 def _print_links(context: CommandContext, member: Member, promote: str) -> None:
     """Lists what the restored member does not run, and what it may still reach."""
-    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"links": True}, _LINKS_WITHIN)
-    answer = json_values.fields(json_values.load(result.body))
-    if "active" not in answer:
+    result = member_operations.call(context, member, operations.LIST_LINKS, None)
+    if (links := result.read(operations.LIST_LINKS)) is None:
         why = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
         context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {why}")
         return
-    active = tuple(json_values.record(Link, row) for row in json_values.rows(answer.get("active")))
-    links = Links(active, json_values.texts(answer.get("unknown")))
     switch_on = f"they run again if the whole cluster continues from here, by {promote}"
     if lines := outside_links.report_on_standby(links, switch_on):
         context.print_message(*lines)

@@ -7,28 +7,26 @@ from urllib.parse import urlsplit
 
 import click
 
-from pgctl.backup import kinds, repository, schedule
+from pgctl.backup import kinds, operations, repository, schedule
 from pgctl.backup.cli import questions, runs
 from pgctl.backup.kinds import Given
+from pgctl.backup.operations import Proposal
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
 from pgctl.cli.commands.control import restart as restart_command
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
-from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
 from pgctl.model import health, settings
 from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration, show_span
-from pgctl.rest import schema
+from pgctl.rest.operation import Operation
 
-_STEP_WITHIN = 100.0
 _APPLIED_WITHIN = 60.0
 
 
@@ -134,7 +132,7 @@ class _Steps:
             self._wanted = self._wanted._replace(passphrase=questions.ask_secret("Their passphrase", "--passphrase-file"))
             checks = self._propose(leader)
         self._require_passed(checks)
-        checks |= self._send([each for each in self._cluster.members if each != leader], "check")
+        checks |= self._send([each for each in self._cluster.members if each != leader], operations.CHECK_REPOSITORY)
         self._require_passed(checks)
         self._context.print_message(f"{self._wanted.location} can be read and written by {', '.join(sorted(checks))}.")
         return checks
@@ -147,9 +145,9 @@ class _Steps:
                 "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
             )
         context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
-        self._require_passed(self._send([leader], "create"))
+        self._require_passed(self._send([leader], operations.CREATE_REPOSITORY))
         update(context, self._cluster.scope, self._ordinal, self._using)
-        self._require_passed(self._send(self._cluster.members, "install"))
+        self._require_passed(self._send(self._cluster.members, operations.INSTALL_KEYS))
 
     def _using(self, state: RepositoryState) -> RepositoryState:
         """Requests a backup, too."""
@@ -162,14 +160,13 @@ class _Steps:
         digest = self._wanted.digest
         update(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
         self._context.print_status(f"checking {self._wanted.location}")
-        return self._send([leader], "check")
+        return self._send([leader], operations.CHECK_REPOSITORY)
 
-    def _send(self, members: Sequence[Member], step: str) -> dict[str, HostCheck]:
-        body = {"step": step, "which": self._ordinal, "repository": self._wanted.as_mapping()}
+    def _send(self, members: Sequence[Member], step: Operation[Proposal, HostCheck]) -> dict[str, HostCheck]:
         checks = {}
-        for result in member_operations.send(self._context, members, "POST", schema.BACKUP_REPOSITORY, body, _STEP_WITHIN):
-            if result.outcome is RequestOutcome.DONE:
-                checks[result.member] = json_values.record(HostCheck, json_values.load(result.body))
+        for result in member_operations.send(self._context, members, step, Proposal(self._wanted, self._ordinal)):
+            if check := result.read(step):
+                checks[result.member] = check
             elif result.status == 501:
                 checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", "Update its agent first.")
             elif result.status == 403:

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
 
-from pgctl.backup import repository
+from pgctl.backup import operations, repository
+from pgctl.backup.operations import Target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
@@ -19,7 +20,6 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
 
 _BEGUN_WITHIN = 15.0
 """Seconds to wait for the answer, which comes when the member has checked the archive."""
@@ -64,8 +64,7 @@ def _last_recovery(explanation: Mapping[str, object]) -> Mapping[str, object]:
 
 def request_recovery(context: CommandContext, member: Member, to: datetime) -> None:
     """Requests the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
-    body = {"to": to.isoformat()}
-    result = member_operations.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
+    result = member_operations.call(context, member, operations.RECOVER, Target(to), _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
         if any(holds(status, to) for status in member_operations.ask_status(context, [member])):
             return  # it still checks the archive
@@ -122,9 +121,9 @@ def print_repository(context: CommandContext, cluster: Cluster, member: Member) 
     """With two repositories the member may have gone on to the other one, so it is asked which has served."""
     if not repository.in_use(cluster.settings, Ordinal.SECOND):
         return
-    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"used": True})
-    if used := json_values.text(json_values.fields(json_values.load(result.body)).get("used")):
-        context.print_progress(member.name, f"restored from {used}")
+    result = member_operations.call(context, member, operations.NAME_ARCHIVE, None, timeout=10.0)
+    if (answer := result.read(operations.NAME_ARCHIVE)) and answer.used:
+        context.print_progress(member.name, f"restored from {answer.used}")
 
 
 def last_recovery(context: CommandContext, member: Member) -> str:
@@ -138,7 +137,7 @@ def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: dat
     `again` is the command that retries. Raises PgctlError, OutcomeUnknown.
     """
     request = FailoverRequest(None, member.name, restored_to=to.astimezone(UTC).isoformat())
-    result = switchover.run(context, cluster, request)
+    result = switchover.run(context, cluster, request, operation=operations.HAND_OVER)
     if result.code is not ExitCode.DONE:
         kind = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError
         raise kind(

@@ -28,7 +28,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, explained
 from pgctl.primitives.units import Seconds, Wall, show_bytes
-from pgctl.rest import schema
+from pgctl.rest import operations as core_operations
 from pgctl.setup import configuration, defaults, host, yaml_edit
 from pgctl.setup.cli import hosts
 from pgctl.setup.cli.origin import Origin
@@ -231,7 +231,7 @@ class FromBackup(Origin):
         # Were the data and the DCS lost again, the agent would go back to this same backup.
         text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
-        member_operations.send(context, cluster.members, "POST", schema.RELOAD)
+        member_operations.send(context, cluster.members, core_operations.RELOAD, None)
         context.print_message(*report)
         if self._copy:
             path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"

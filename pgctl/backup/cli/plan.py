@@ -5,9 +5,11 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from pgctl.backup import operations
 from pgctl.backup.cli import follow
+from pgctl.backup.operations import Target
 from pgctl.backup.rules import catalog as backup_lists
-from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
+from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -15,15 +17,13 @@ from pgctl.cli.operations.members import LONGEST
 from pgctl.cli.output import times
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
 from pgctl.primitives.units import Wall, show_bytes, show_count, show_seconds
-from pgctl.rest import schema
-
-_ARCHIVE_ANSWERS = 70.0
 
 
 class RecoveryPlan(NamedTuple):
@@ -88,7 +88,8 @@ def alone(cluster: Cluster) -> bool:
 
 def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime) -> RecoveryPlan:
     """Chooses the backup and estimates the WAL. Raises PgctlError if no backup is old enough."""
-    found = _backups(context, member, to)
+    failed = f"{member.name} did not list its backups"
+    found = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failed)
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
     present = backup_lists.present_line(cluster)
     line = found.line or present
@@ -110,26 +111,22 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
 
 def check_archive(context: CommandContext, member: Member, to: datetime, plan: RecoveryPlan) -> RecoveryPlan:
     """Has the member read the backup and the WAL, and adds to the plan what it read. Raises PgctlError, OutcomeUnknown."""
-    body, deadline = {"to": to.isoformat(), "check": str(context.clock.wall())}, context.deadline(LONGEST)
+    request = Target(to, check=str(context.clock.wall()))
+    failed = f"{member.name} did not check the archive"
+    deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
-        result = member_operations.call(context, member, "POST", schema.BACKUPS, body, _ARCHIVE_ANSWERS)
-        said = json_values.fields(json_values.load(result.body)) if result.status == 200 else {}
-        if "backups" in said:
+        answer = member_operations.ask(context, member, operations.CHECK_ARCHIVE, request, otherwise=failed)
+        if answer.backups is not None:
             return plan._replace(checked=f"nothing: the agent of {member.name} is too old for that")
-        if "segments" in said:
-            wal = f"the WAL up to the target ({show_count(json_values.number(said['segments']), 'segment')})"
-            if "backup" in said:  # it may have gone on to the other repository
-                plan = plan._replace(archive=str(said.get("archive")), backup=json_values.record(Backup, said["backup"]))
-            verified = said.get("backup_verified")
-            return plan._replace(checked=f"the backup, and {wal}" if verified else f"{wal}, but not the backup's files")
-        if "progress" not in said:
-            detail, hint = (json_values.text(said.get(key)) or "" for key in ("detail", "hint"))
-            raise PgctlError(
-                str(said.get("error") or f"{member.name} did not check the archive"),
-                detail=detail if said else result.text,
-                hint=hint,
+        if answer.segments is not None:  # it may have gone on to the other repository
+            wal = f"the WAL up to the target ({show_count(answer.segments, 'segment')})"
+            checked = f"the backup, and {wal}" if answer.backup_verified else f"{wal}, but not the backup's files"
+            return plan._replace(
+                archive=answer.archive or plan.archive, backup=answer.backup or plan.backup, checked=checked
             )
-        context.print_status(f"{member.name}: {said['progress']}")
+        if answer.progress is None:
+            raise PgctlError(answer.error or failed, detail=answer.detail or "", hint=answer.hint or "")
+        context.print_status(f"{member.name}: {answer.progress}")
     raise OutcomeUnknown(f"the wait for {member.name} to check the archive timed out")
 
 
@@ -138,8 +135,8 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
     leader = cluster.leader_member
     if leader is None:
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
-    body = {"to": to.isoformat(), "candidate": member.name, "dry_run": True}
-    result = member_operations.call(context, leader, "POST", schema.RECOVER, body)
+    request = FailoverRequest(None, member.name, restored_to=to.isoformat())
+    result = member_operations.call(context, leader, operations.CHECK_HANDOVER, request)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{cluster.scope} cannot be recovered now", detail=f"{leader.name}: {result.text}")
     (status,) = member_operations.ask_status(context, [leader])
@@ -151,15 +148,6 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
             detail=f"{show_bytes(free)} are free, and {show_bytes(needed)} are needed",
             hint="Free disk space there, or first switch over to a member that has more: `pgctl switchover`.",
         )
-
-
-def _backups(context: CommandContext, member: Member, to: datetime) -> BackupList:
-    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"to": to.isoformat()}, _ARCHIVE_ANSWERS)
-    found = read_backups(result.body) if result.status == 200 else None
-    if found is None:
-        why = "its agent is too old for this" if result.status == 501 else result.text
-        raise PgctlError(f"{member.name} did not list its backups", detail=why)
-    return found
 
 
 def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:

@@ -6,16 +6,14 @@ from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import repository
+from pgctl.backup import operations, repository
+from pgctl.backup.operations import RunRequest
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import RequestOutcome
 from pgctl.model.backup import RESTORE_TEST, Ordinal, Run
 from pgctl.model.cluster import Cluster
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_bytes, show_seconds
-from pgctl.rest import schema
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -41,16 +39,15 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
     if not repository.in_use(cluster.settings, ordinal):
         hint = "Run `pgctl backup enable --second REPOSITORY`."
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
-    result = member_operations.send_to_any(context, cluster, "POST", schema.BACKUP, {"kind": kind, "which": ordinal})
+    result = member_operations.send_to_any(context, cluster, operations.REQUEST_RUN, RunRequest(kind, ordinal))
     if result is None:
         raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
-    if result.outcome is not RequestOutcome.DONE:
+    if (answer := result.read(operations.REQUEST_RUN)) is None:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
-    answer = json_values.fields(json_values.load(result.body))
-    if answer.get("which", Ordinal.FIRST) != ordinal:
+    if answer.which != ordinal:
         raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     context.sent_requests[:] = [f"the {_name(kind)}: see `pgctl backup list`"]
-    return json_values.number(answer.get("runs"))
+    return answer.runs
 
 
 def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, after: int) -> Run:

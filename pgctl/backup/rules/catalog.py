@@ -1,6 +1,6 @@
 """Base backups, and which of them a point-in-time recovery begins from. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -66,9 +66,8 @@ def write_backups(found: BackupList) -> dict[str, object]:
     return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups], **line}
 
 
-def read_backups(text: str) -> BackupList | None:
+def read_backups(body: Mapping[str, object]) -> BackupList | None:
     """The reverse of `write_backups`; None for any other answer."""
-    body = json_values.fields(json_values.load(text))
     archive, listed = json_values.text(body.get("archive")), body.get("backups")
     if archive is None or not isinstance(listed, list):
         return None

@@ -46,7 +46,7 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
 def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
     """Returns name → why a member would not accept a request now: it does not answer, or, with `busy`, it runs a job."""
-    calls = [member_operations.request(member, "GET", schema.EXPLAIN) for member in members]
+    calls = [member_operations.get(member, schema.EXPLAIN) for member in members]
     found = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:

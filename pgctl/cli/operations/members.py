@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
@@ -15,10 +15,12 @@ from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, StoreUnreachable, split_hint
+from pgctl.primitives.errors import ExitCode, Failure, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
-from pgctl.rest.client import ApiCall, CallResult
+from pgctl.rest import operations, schema
+from pgctl.rest.client import ApiCall, CallResult, failure_in
+from pgctl.rest.operation import A, Operation, Q
+from pgctl.rest.operations import Restart
 
 
 class RequestOutcome(StrEnum):
@@ -59,14 +61,30 @@ class MemberResult(NamedTuple):
     """Which of the protocol's answers it is, if any. Code decides by this, and never by `text`."""
     sentence: str = ""
     """What people read. Without it they get the general sentence for the outcome, and `text`."""
+    error: Failure | None = None
+    """The error that the member has answered with, if any."""
+
+    @property
+    def failure(self) -> Failure:
+        """Says why the request has not succeeded."""
+        return self.error or Failure(self.text)
+
+    @property
+    def is_unsupported(self) -> bool:
+        """Whether the member does not know the operation, because it runs Patroni or an earlier release."""
+        return self.status in (404, 501)
+
+    def read(self, operation: Operation[Any, A]) -> A | None:
+        """Returns the answer to that operation, or None if the member gave none."""
+        return operation.read_answer(self.body) if self.outcome in SUCCESSFUL else None
 
     def worded(self, outcome: RequestOutcome, sentence: str) -> "MemberResult":
         """Returns the result with that sentence for people, if it has that outcome."""
         return self._replace(sentence=sentence) if self.outcome is outcome else self
 
 
-def request(member: Member, method: str, path: str, body: Mapping[str, object] | None = None) -> ApiCall:
-    return ApiCall(member.name, member.api_url or "", method, path, body)
+def get(member: Member, path: str) -> ApiCall:
+    return ApiCall(member.name, member.api_url or "", "GET", path)
 
 
 def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
@@ -117,7 +135,7 @@ def causes(context: CommandContext, members: Sequence[Member]) -> str:
 
 def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:
     """Asks the members for their explanations. That of a member that does not answer is empty."""
-    answers = context.client.call_all([request(each, "GET", schema.EXPLAIN) for each in members], budget=Seconds(2.0))
+    answers = context.client.call_all([get(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
     return [answer.document for answer in answers]
 
 
@@ -162,9 +180,10 @@ def step(explanation: Mapping[str, object]) -> str | None:
     return str(found["progress"]) if under_way and found.get("progress") else None
 
 
-def restart(context: CommandContext, scope: str, member: Member, body: Mapping[str, object], timeout: float) -> MemberResult:
+def restart(context: CommandContext, scope: str, member: Member, request: Restart, timeout: float) -> MemberResult:
     """Restarts a member's server, and prints each step that takes a while."""
-    pending = context.client.begin(request(member, "POST", schema.RESTART, body), budget=context.budget(timeout))
+    api_call = ApiCall.of(member.name, member.api_url, operations.RESTART, request)
+    pending = context.client.begin(api_call, budget=context.budget(timeout))
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
         if not context.quiet and (waits := step(explain(context, member)[0])):
             context.print_progress(member.name, waits)
@@ -172,7 +191,7 @@ def restart(context: CommandContext, scope: str, member: Member, body: Mapping[s
     if result.answer is ApiAnswer.RESTART_UNFINISHED:
         result = _follow_restart(context, scope, member) or result._replace(outcome=RequestOutcome.UNKNOWN)
     if result.answer is ApiAnswer.RESTART_FAILED:
-        return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result.text)}")
+        return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result)}")
     return result.worded(RequestOutcome.DONE, f"The server on {member.name} was restarted.")
 
 
@@ -204,38 +223,44 @@ def _follow_restart(context: CommandContext, scope: str, member: Member) -> Memb
     return MemberResult(member.name, RequestOutcome.DONE, "restarted successfully")
 
 
+def ask(context: CommandContext, member: Member, operation: Operation[Q, A], request: Q, *, otherwise: str) -> A:
+    """Returns the member's answer. Without one, it raises PgctlError with the message `otherwise` and the reason."""
+    result = call(context, member, operation, request)
+    answer = result.read(operation)
+    if answer is None:
+        failure = Failure("its agent is too old for this") if result.is_unsupported else result.failure
+        raise PgctlError(otherwise, detail=str(failure), hint=failure.hint)
+    return answer
+
+
 def call(
-    context: CommandContext,
-    member: Member,
-    method: str,
-    path: str,
-    body: Mapping[str, object] | None = None,
-    timeout: float = 10.0,
+    context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float | None = None
 ) -> MemberResult:
     """Sends one request, and returns its result."""
-    (result,) = send(context, [member], method, path, body, timeout)
-    return result
+    return send(context, [member], operation, request, timeout)[0]
 
 
 def send(
     context: CommandContext,
     members: Sequence[Member],
-    method: str,
-    path: str,
-    body: Mapping[str, object] | None = None,
-    timeout: float = 10.0,
+    operation: Operation[Q, Any],
+    request: Q,
+    timeout: float | None = None,
 ) -> list[MemberResult]:
-    """Sends the same request to all these members at once, and returns the results in their order."""
-    requests = [request(member, method, path, body) for member in members]
-    return [read_answer(answer) for answer in context.client.call_all(requests, budget=context.budget(timeout))]
+    """Sends the same request to all these members at once, and returns the results in their order.
+
+    By default it waits a little longer than the operation may take, so that the agent's own answer arrives.
+    """
+    calls = [ApiCall.of(member.name, member.api_url, operation, request) for member in members]
+    budget = context.budget(timeout or (operation.within or 5.0) + 5.0)
+    return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
 
-def send_to_any(
-    context: CommandContext, cluster: Cluster, method: str, path: str, body: Mapping[str, object] | None = None
-) -> MemberResult | None:
+def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[Q, Any], request: Q) -> MemberResult | None:
     """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
-        (answer,) = context.client.call_all((request(member, method, path, body),), budget=context.budget(5.0))
+        api_call = ApiCall.of(member.name, member.api_url, operation, request)
+        (answer,) = context.client.call_all((api_call,), budget=context.budget(5.0))
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
             context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")
         result = read_answer(answer)
@@ -263,16 +288,17 @@ def read_answer(answer: CallResult) -> MemberResult:
     status, body = answer.response.status, answer.response.text
     text = body.strip().split("\n", 1)[0][:2000]
     result = MemberResult(name, RequestOutcome.DONE, text, status, body, api_answers.recognize(text))
+    error = failure_in(answer.response) if text else None
     if status in (401, 403):
         check = _TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
         hint = f" (check {check} in the configuration)" if check else ""
-        return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}")
+        return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}", error=None if hint else error)
     if status == 202:
         return result._replace(outcome=RequestOutcome.SCHEDULED)
     if status < 300:
         return result
     outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
-    return result._replace(outcome=outcome, text=text or f"answered {status}")
+    return result._replace(outcome=outcome, text=text or f"answered {status}", error=error)
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:
@@ -299,13 +325,13 @@ _GENERAL_SENTENCES = {
 def describe(result: MemberResult) -> str:
     """Returns the result for people, such as `The server on a was restarted.`"""
     general = _GENERAL_SENTENCES[result.outcome].format(result.member)
-    return result.sentence or (f"{general}: {_ending(result.text)}" if result.text else f"{general}.")
+    return result.sentence or (f"{general}: {_ending(result)}" if result.text else f"{general}.")
 
 
-def _ending(text: str) -> str:
+def _ending(result: MemberResult) -> str:
     """Returns the text of a result as the end of a sentence, followed by its hint if it has one."""
-    reason, hint = split_hint(api_answers.reason(text))
-    return f"{reason.removesuffix('.')}. {hint}".rstrip()
+    failure = Failure.parse(api_answers.reason(result.text))  # a command may have put the text of an event there
+    return f"{failure.message.removesuffix('.')}. {failure.hint}".rstrip()
 
 
 def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:

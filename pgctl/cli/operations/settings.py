@@ -14,7 +14,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
-from pgctl.rest import schema
+from pgctl.rest import operations
 
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
@@ -33,9 +33,11 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     `action` is what Ctrl-C reports as requested. Raises PgctlError, OutcomeUnknown, StoreUnreachable.
     """
     context.sent_requests.append(action)
-    result = member_operations.send_to_any(context, cluster, "PATCH", schema.CONFIG, patch)
+    result = member_operations.send_to_any(context, cluster, operations.PATCH_SETTINGS, patch)
     if result is not None and result.status == 403 and patch.keys() == {"pause"}:  # the one setting for operators
-        as_operator = member_operations.send_to_any(context, cluster, "POST" if patch["pause"] else "DELETE", schema.PAUSE)
+        as_operator = member_operations.send_to_any(
+            context, cluster, operations.PAUSE if patch["pause"] else operations.RESUME, None
+        )
         result = as_operator if as_operator is not None and as_operator.status in (200, 403, 503) else result
     if result is None:
         return write(context, cluster, patch, "no agent answered")
@@ -56,8 +58,8 @@ def check_parameters(
     if not new_values and not parameters:
         return ParameterCheck((), {})
     body = {"postgresql": new_values | parameters}
-    results = member_operations.send(context, cluster.members, "POST", schema.CONFIG, body, 5.0)
-    answers = {result.member: schema.read_needs_restart(result.body) for result in results}
+    results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, body, 5.0)
+    answers = {result.member: check.needs_restart for result in results if (check := result.read(operations.CHECK_SETTINGS))}
     restarts = {name: answers.get(name) for name in sorted(target.registered(cluster))} if parameters else {}
     return ParameterCheck(_rejections(context, results) if new_values else (), restarts)
 
@@ -67,9 +69,9 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
     members_of: dict[RejectedParameter, list[str]] = {}
     answers = 0
     for result in results:
-        rejected = schema.read_rejected(result.body)
-        answers += rejected is not None
-        for each in rejected or ():
+        check = result.read(operations.CHECK_SETTINGS)
+        answers += check is not None
+        for each in check.rejected if check else ():
             members_of.setdefault(each, []).append(result.member)
     sentences = [
         f"{each}" if len(names) == answers else f"{each} (on {', '.join(names)})" for each, names in members_of.items()

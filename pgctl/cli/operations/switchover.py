@@ -27,8 +27,9 @@ from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall, PendingCall
+from pgctl.rest.operation import Operation
 
 
 def is_requested(before: Cluster, now: Cluster) -> bool:
@@ -211,9 +212,10 @@ def run(
     action: str = "switchover",
     *,
     wait: bool = True,
+    operation: Operation[FailoverRequest, str] = operations.SWITCHOVER,
 ) -> SwitchoverResult:
     """Sends the request, and with `wait` follows it. `statuses` are fresh answers. Raises PgctlError, StoreUnreachable."""
-    sent = _send(context, cluster, request, statuses or {}, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
+    sent = _send(context, cluster, request, statuses or {}, operations.FAILOVER if action == "failover" else operation)
     if request.scheduled_at is not None and sent.wait_for_result(context.budget()) is None:
         detail = "the agent did not answer; `pgctl list` shows what is scheduled"
         return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
@@ -231,17 +233,10 @@ def _send(
     cluster: Cluster,
     request: FailoverRequest,
     statuses: Mapping[str, PeerStatus],
-    path: str,
+    operation: Operation[FailoverRequest, str],
 ) -> SentRequest:
-    at = request.scheduled_at
-    fields = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at.isoformat() if at else None}
-    fields["site"] = request.site
-    body: dict[str, object] = {name: value for name, value in fields.items() if value is not None}
-    allowed = {"allow_slot_loss": request.allow_slot_loss, "allow_hazard": request.allow_hazard}
-    body |= {name: True for name, given in allowed.items() if given}
     answered = {name for name, status in statuses.items() if status.body}
     if request.restored_to:
-        path, body["to"] = schema.RECOVER, request.restored_to
         answered = {cluster.leader_name or ""}  # the others would only refuse
     timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)
     preferred = (cluster.leader_name, request.candidate)
@@ -250,10 +245,10 @@ def _send(
         key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
     )
     for member in members:
-        sent = _post(context, cluster, request, member_operations.request(member, "POST", path, body), timeout)
-        if path == schema.SWITCHOVER and sent.result is not None and sent.result.status == 501:  # it knows only /failover
+        sent = _post(context, cluster, request, ApiCall.of(member.name, member.api_url, operation, request), timeout)
+        if operation is operations.SWITCHOVER and sent.result and sent.result.status == 501:  # it knows only /failover
             sent = _post(
-                context, cluster, request, member_operations.request(member, "POST", schema.FAILOVER, body), timeout
+                context, cluster, request, ApiCall.of(member.name, member.api_url, operations.FAILOVER, request), timeout
             )
         if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
             return sent

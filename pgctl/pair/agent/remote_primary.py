@@ -5,7 +5,6 @@ from contextlib import suppress
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
 from pgctl.ha.replication import remote_primary
 from pgctl.model import hazards, inspection
 from pgctl.model import lsn as lsns
@@ -21,6 +20,7 @@ from pgctl.postgresql.sql import connection, roles
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds
+from pgctl.rest.operation import Document
 from pgctl.setup import renewal
 
 _CONNECT_WITHIN = 2.0
@@ -36,7 +36,7 @@ ON collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(d
 WHERE collversion <> pg_collation_actual_version(c.oid)"""
 
 
-def examine(services: SharedServices, _command: Command) -> Document:
+def examine(services: SharedServices, _command: Command[Document]) -> Document:
     """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
     view = services.published_state.last_view
     upstream = remote_primary.upstream(view)
@@ -109,7 +109,7 @@ def _ends_with_shutdown(instance: Instance, timeline: int, end: Lsn) -> bool:
     return False
 
 
-def own_superuser(services: SharedServices, _command: Command) -> Document:
+def own_superuser(services: SharedServices, _command: Command[Document]) -> Document:
     """Gives the superuser the password of this member's file, in a cluster that `pgctl setup` made from another server.
 
     Until its promotion such a cluster has that server's roles, and its agents log in over the socket without a password.

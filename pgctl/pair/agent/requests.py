@@ -3,10 +3,9 @@
 import logging
 from collections.abc import Callable, Mapping
 
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
-from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared.command_queue import Command, Refused
+from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
 from pgctl.model import addresses, health, partner
@@ -22,27 +21,25 @@ from pgctl.pair.rules import following, protocol, reports
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
+from pgctl.rest.operation import Document
 
 log = logging.getLogger(__name__)
 
-_REPORT_WITHIN = 3.0
 _TRIALS_WITHIN = 3.0
-_REQUEST_WITHIN = 60.0
 _STORE_WITHIN = Seconds(5.0)
 
 
-def validate_report(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=True)
+def validate_report(change: ChangeRequest[Document]) -> None:
+    body = change.body
     report = partner.read_report(body)
     pair = change.snapshot.view.settings.pair
     if report is None:
         raise Refused(400, "the body is not the report of a cluster")
     if pair is None or pair.id != report.pair_id:
         raise Refused(409, f"{change.snapshot.scope} is not paired with {report.cluster}")
-    return accepted(change, body, _REPORT_WITHIN)
 
 
-def answer_report(services: SharedServices, command: Command) -> Document:
+def answer_report(services: SharedServices, command: Command[Document]) -> Document:
     """Notes the other member's report, and answers with this one's."""
     _require_login(command)
     view = services.published_state.last_view
@@ -57,26 +54,25 @@ def answer_report(services: SharedServices, command: Command) -> Document:
     return partner.write_report(own)
 
 
-def _require_login(command: Command) -> None:
+def _require_login(command: Command[Document]) -> None:
     """A report can stop the primary, and brings settings that run programs."""
     if not command.may_name_programs:
         raise RequestRefused("the clusters of a pair need restapi.authentication")
 
 
-def validate_request(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=True)
+def validate_request(change: ChangeRequest[Document]) -> None:
+    body = change.body
     if body.get("action") not in tuple(_ACTIONS):
         raise Refused(400, f"action should be one of {', '.join(_ACTIONS)}")
-    return accepted(change, body, _REQUEST_WITHIN)
 
 
-def answer_request(services: SharedServices, command: Command) -> Document:
+def answer_request(services: SharedServices, command: Command[Document]) -> Document:
     """Raises PgctlError."""
     _require_login(command)
     return _ACTIONS[str(command.body["action"])](services, command)
 
 
-def _admit(services: SharedServices, command: Command) -> Document:
+def _admit(services: SharedServices, command: Command[Document]) -> Document:
     """Makes a new cluster the partner of this one, and answers with what it needs to follow. It may ask again."""
     cluster = services.store.read(budget=_STORE_WITHIN)
     try:
@@ -98,7 +94,7 @@ def _admit(services: SharedServices, command: Command) -> Document:
     return partner.write_report(report._replace(settings=cluster.config))
 
 
-def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command) -> Document | None:
+def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command[Document]) -> Document | None:
     theirs = json_values.text(command.body.get("network"))
     place = addresses.host_port(services.published_state.last_view.host.conn_url)
     if theirs is None or place is None or cluster.config is None:
@@ -109,7 +105,7 @@ def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: C
         raise RequestRefused(f"the networks of the two sites are not known: {error}") from error
 
 
-def _switch(services: SharedServices, command: Command) -> Document:
+def _switch(services: SharedServices, command: Command[Document]) -> Document:
     """Requests a planned switch, if both clusters are ready for it."""
     allow_hazard = json_values.flag(command.body.get("allow_hazard"))
     answers = () if allow_hazard else _repeat_trials(services)
@@ -135,7 +131,7 @@ def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
     return services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
-def _promote(services: SharedServices, command: Command) -> Document:
+def _promote(services: SharedServices, command: Command[Document]) -> Document:
     """Promotes this cluster without its partner's consent."""
     view, cluster, pair = _as_leader(services, in_pause=True)
     promoted = protocol.forced(view, pair)
@@ -152,7 +148,7 @@ def _promote(services: SharedServices, command: Command) -> Document:
     return {"term": promoted.term.number}
 
 
-def _withdraw(services: SharedServices, command: Command) -> Document:
+def _withdraw(services: SharedServices, command: Command[Document]) -> Document:
     """Makes this a standby cluster again, after an emergency promotion that its partner has not confirmed."""
     view, cluster, pair = _as_leader(services, in_pause=True)
     record = protocol.withdrawn(view, cluster, pair)
@@ -176,7 +172,7 @@ def _as_leader(services: SharedServices, *, in_pause: bool = False) -> tuple[Vie
     return view, cluster, pair
 
 
-def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Command) -> None:
+def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Command[Document]) -> None:
     if cluster.config is None:
         raise RequestRefused(f"the DCS has no settings of {cluster.scope}", hint="Try again once its leader has run.")
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
@@ -189,7 +185,7 @@ def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Comm
     services.wakeup.set()
 
 
-_ACTIONS: Mapping[str, Callable[[SharedServices, Command], Document]] = {
+_ACTIONS: Mapping[str, Callable[[SharedServices, Command[Document]], Document]] = {
     "admit": _admit,
     "switch": _switch,
     "promote": _promote,

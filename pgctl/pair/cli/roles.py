@@ -13,7 +13,7 @@ from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
-from pgctl.pair import readiness
+from pgctl.pair import operations, readiness
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, split_hint
 from pgctl.primitives.units import Seconds, show_moment, show_seconds, show_span
 from pgctl.rest import schema
@@ -209,7 +209,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
 def request(context: CommandContext, member: Member, action: str, **arguments: object) -> Mapping[str, object]:
     """Asks a member's agent for that action, and returns its answer. Raises PgctlError."""
     body = {"action": action, **arguments}
-    result = member_operations.call(context, member, "POST", schema.PAIR_REQUEST, body, _REQUEST_WITHIN)
+    result = member_operations.call(context, member, operations.REQUEST, body, _REQUEST_WITHIN)
     if result.outcome is RequestOutcome.DONE:
         return json_values.fields(json_values.load(result.body))
     if result.outcome is RequestOutcome.UNKNOWN:

@@ -12,7 +12,7 @@ from pgctl.model.values.pair import Address, Step
 from pgctl.pair import readiness
 from pgctl.pair.cli import roles
 from pgctl.primitives.errors import RequestRefused
-from pgctl.rest import schema
+from pgctl.rest.operations import PATCH_SETTINGS
 
 
 @options.command("unpair", formatted=False)
@@ -60,5 +60,5 @@ def _tell_standby(context: CommandContext, cluster: Cluster, link: Link | None) 
         return False
     name = MemberName(link.partner.member)
     member = Member(name, api_url=link.partner.members.get(name, Address()).api_url)
-    result = member_operations.call(context, member, "PATCH", schema.CONFIG, _patch_for_standby(cluster))
+    result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
     return result.outcome in member_operations.SUCCESSFUL

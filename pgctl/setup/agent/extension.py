@@ -1,59 +1,40 @@
 """What this feature adds to the agent: it admits hosts, restarts the local etcd, and looks after its host."""
 
-from collections.abc import Mapping
 from functools import partial
 
-from pgctl.agent.api.access import Level
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, accepted, body_of, flag
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared.handlers import Handler
 from pgctl.agent.shared.services import SharedServices
+from pgctl.model.values.etcd_status import EtcdHost
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
-from pgctl.setup import etcd_members, etcd_program
-from pgctl.setup.admission import Admission
+from pgctl.rest.operation import Document, DryRun
+from pgctl.setup import etcd_members, etcd_program, operations
+from pgctl.setup.admission import Admission, Answer, Inquiry, Request
 from pgctl.setup.agent import host_care, proxies, rotation
 
-_VERSIONS_WITHIN = Seconds(5.0)
-JOIN_WITHIN = 30.0
-"""Seconds: the DCS is asked, and a certificate is signed."""
-ETCD_WITHIN = 90.0
-"""Seconds: etcd reads all its data when it starts."""
+
+def _tell_needs(services: SharedServices, command: Command[Inquiry]) -> Document:
+    own = services.own.read()
+    read_etcd = partial(etcd_members.read_voting_members, own.store.options, services.clock, Seconds(5.0))
+    return Admission(services.store, services.clock).tell_needs(command.body, own, read_etcd)
 
 
-def _check_join(change: ChangeRequest) -> AcceptedCommand:
-    """A host wants to become a member. Its token is checked later, against the DCS."""
-    return accepted(change, body_of(change, required=True), JOIN_WITHIN)
+def _admit(services: SharedServices, command: Command[Request]) -> Answer:
+    return Admission(services.store, services.clock).admit(command.body, services.own.read())
 
 
-def _check_restart_etcd(change: ChangeRequest) -> AcceptedCommand:
-    return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, ETCD_WITHIN)
-
-
-def _answer(services: SharedServices, command: Command) -> Mapping[str, object]:
-    """Admits a host, or restarts the local etcd; never both at once. Raises PgctlError."""
-    own, body = services.own.read(), command.body
-    if command.path == schema.JOIN:
-        admission = Admission(services.store, services.clock)
-        if body.get("dry_run") is True:
-            read_etcd = partial(etcd_members.read_voting_members, own.store.options, services.clock, _VERSIONS_WITHIN)
-            return admission.tell_needs(body, own, read_etcd)
-        return admission.admit(body, own)._asdict()
-    return etcd_program.restart(own, services.clock, dry_run=bool(body["dry_run"]))._asdict()
+def _restart_etcd(services: SharedServices, command: Command[DryRun]) -> EtcdHost:
+    return etcd_program.restart(services.own.read(), services.clock, dry_run=command.body.dry_run)
 
 
 EXTENSION = Extension(
-    routes={
-        ("POST", schema.JOIN): Route(Level.NOTHING, _check_join, "begin_long"),
-        ("POST", schema.RESTART_ETCD): Route(Level.OPERATE, _check_restart_etcd, "begin_long"),
-        ("POST", schema.PROXY_CHECK): Route(Level.ADMINISTER, proxies.validate, "begin_long"),
-        ("POST", schema.ROTATE): Route(Level.ADMINISTER, rotation.validate, "begin_long"),
-    },
-    long_commands={
-        schema.JOIN: _answer,
-        schema.RESTART_ETCD: _answer,
-        schema.PROXY_CHECK: proxies.answer,
-        schema.ROTATE: rotation.answer,
-    },
+    handlers=(
+        Handler(operations.TELL_NEEDS, beside_loop=_tell_needs),
+        Handler(operations.JOIN, beside_loop=_admit),
+        Handler(operations.RESTART_ETCD, beside_loop=_restart_etcd, turn=operations.JOIN.path),
+        Handler(operations.CHECK_PROXIES, beside_loop=proxies.answer),
+        *(Handler(each, beside_loop=partial(rotation.answer, step)) for step, each in operations.ROTATE.items()),
+    ),
     tasks=(host_care.tasks,),
 )

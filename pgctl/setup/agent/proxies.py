@@ -4,50 +4,38 @@ Only root can start the proxies, so pgctl-proxy.service does that, and takes its
 proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file.
 """
 
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
-from pgctl.model.values import proxy as proxy_setting
 from pgctl.primitives import net
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import admission, renewal
+from pgctl.setup.operations import CheckProxies
 from pgctl.setup.proxy import services as proxy_services
 from pgctl.setup.proxy import standing
 from pgctl.setup.proxy.standing import Standing
 
 _WANTED = Path("/run/pgctl/proxies.wanted")
-_WITHIN = 20.0
 
 
-def validate(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=True)
-    try:
-        proxy_setting.read(body.get("proxy"))
-    except ValueError as error:
-        raise Refused(400, f"proxy {error}") from error
-    return accepted(change, body, _WITHIN)
-
-
-def answer(services: SharedServices, command: Command) -> Mapping[str, object]:
+def answer(services: SharedServices, command: Command[CheckProxies]) -> Standing:
     """Changes nothing."""
-    own, proxy = services.own.read(), proxy_setting.read(command.body["proxy"])
+    own, proxy = services.own.read(), command.body.proxy
     if not renewal.has_ca(own):
-        return Standing(abstains="was not made by `pgctl setup` or `pgctl join`")._asdict()
+        return Standing(abstains="was not made by `pgctl setup` or `pgctl join`")
     if proxy.hosts and standing.is_removed(admission.layout_of(own)):
-        return Standing(abstains="had its proxies removed")._asdict()
+        return Standing(abstains="had its proxies removed")
     try:
         if proxy.hosts:
             proxy_services.check(proxy)
     except PgctlError as error:
-        return Standing(error.message, error.hint)._asdict()
+        return Standing(error.message, error.hint)
     holds = bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
-    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds)._asdict()
+    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds)
 
 
 def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTED) -> None:

@@ -3,10 +3,9 @@
 import logging
 import os
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
@@ -15,9 +14,8 @@ from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
-from pgctl.rest.client import ApiCall
-from pgctl.setup import admission, ca, etcd_program, host, renewal
+from pgctl.setup import admission, ca, etcd_program, host, operations, renewal
+from pgctl.setup.operations import Rotate
 from pgctl.setup.proxy import programs
 from pgctl.setup.rotation import authority, passwords, presented, progress
 from pgctl.setup.rotation.presented import Listener
@@ -25,56 +23,45 @@ from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 log = logging.getLogger(__name__)
 
-_WITHIN = 120.0
-"""Seconds for the longest step, in which etcd restarts."""
 _IN_EFFECT_WITHIN, _TAKEN_WITHIN, _PAUSE = 30.0, Seconds(40.0), Seconds(0.1)
 
 
-def validate(change: ChangeRequest) -> AcceptedCommand:
-    body = body_of(change, required=True)
-    for name, known in (("secret", tuple(Secret)), ("step", tuple(Step))):
-        if body.get(name) not in known:
-            raise Refused(400, f"{name} should be one of {', '.join(known)}")
-    return accepted(change, body, _WITHIN)
-
-
-def answer(services: SharedServices, command: Command) -> Mapping[str, object]:
-    """Raises PgctlError."""
+def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Progress:
+    """Takes that step. Raises PgctlError."""
     own, body = services.own.read(), command.body
     if not renewal.has_ca(own) or own.source != admission.layout_of(own).configuration:
         raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
     if not own.rest.administrator.password:  # or anybody could send a secret
         raise RequestRefused("its file has no restapi.authentication")
-    step, kind = Step(str(body["step"])), Secret(str(body["secret"]))
+    kind = body.secret
     secret = _Passwords(services) if kind is Secret.PASSWORDS else _Authority(services)
     if step is Step.TAKE:
-        secret.take(body.get("new"), json_values.text(body.get("replaces")))
+        secret.take(body.new, body.replaces or None)
         log.info("took a new secret beside the old one  secret=%s", kind)
-    elif step is not Step.REPORT and body.get("mark") != secret.progress().mark:
+    elif step is not Step.REPORT and body.mark != secret.progress().mark:
         raise RequestRefused("another change is under way")
-    elif step is Step.SPREAD and body.get("to") == own.agent.name:  # a call would wait for this one to end
+    elif step is Step.SPREAD and body.to == own.agent.name:  # a call would wait for this one to end
         secret.take(secret.newest(), None)
     elif step is Step.SPREAD:
-        _spread(services, str(body.get("to")), {"secret": kind, "step": Step.TAKE, "new": secret.newest()})
+        _spread(services, body.to, Rotate(kind, new=secret.newest()))
     elif step is Step.USE:
         secret.use()
     elif step is Step.FINISH:
         secret.finish()
         log.info("dropped the old secret  secret=%s", kind)
-    return secret.progress()._asdict()
+    return secret.progress()
 
 
-def _spread(services: SharedServices, name: str, body: Mapping[str, object]) -> None:
+def _spread(services: SharedServices, name: str, body: Rotate) -> None:
     """The client verifies the member's certificate before the secret is sent."""
     cluster = services.published_state.last_view.cluster
     member = health.at_either_site(cluster, name) if cluster else None
     ctl = services.own.read().ctl
     if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")
-    call = ApiCall(name, member.api_url or "", "POST", schema.ROTATE, body)
-    reply = services.client.call(call, budget=_TAKEN_WITHIN)
-    if reply.status != 200:
-        raise PgctlError(f"{name} has not taken it", detail=reply.text)
+    services.client.ask(
+        member, operations.ROTATE[Step.TAKE], body, budget=_TAKEN_WITHIN, otherwise=f"{name} has not taken it"
+    )
 
 
 class _Host:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.members import MemberResult
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
@@ -12,8 +12,9 @@ from pgctl.model.values import json_values
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Seconds, show_list
-from pgctl.rest import schema
+from pgctl.setup import operations
 from pgctl.setup.cli import proxy_host
+from pgctl.setup.operations import CheckProxies
 from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.standing import Standing
 
@@ -101,14 +102,13 @@ def holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str
 
 
 def _ask(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[MemberResult]:
-    body = {"proxy": proxy._replace(hosts=dict(proxy.hosts))._asdict()}
-    return member_operations.send(context, members, "POST", schema.PROXY_CHECK, body)
+    return member_operations.send(context, members, operations.CHECK_PROXIES, CheckProxies(proxy), timeout=10.0)
 
 
 def _standing(result: MemberResult) -> Standing | None:
     """None if the member does not answer."""
-    if result.outcome is RequestOutcome.DONE:
-        return json_values.record(Standing, json_values.load(result.body))
+    if standing := result.read(operations.CHECK_PROXIES):
+        return standing
     if result.status == 501:
         return Standing(abstains="runs Patroni or an earlier pgctl")
     return Standing(result.text, "`pgctl doctor` checks its agent.") if result.status else None

@@ -3,23 +3,24 @@
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from typing import Any
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.members import MemberResult
 from pgctl.config import load
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.values import json_values, sql_names
+from pgctl.model.values import sql_names
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.primitives.errors import PgctlError, RequestRefused, split_hint
+from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
-from pgctl.rest.client import MemberClient
-from pgctl.setup import ca, configuration, etcd_members, host
+from pgctl.rest.client import ApiCall, MemberClient
+from pgctl.setup import ca, configuration, etcd_members, host, operations
 from pgctl.setup.cli import hosts
+from pgctl.setup.operations import Rotate
 from pgctl.setup.rotation import authority, passwords, presented, progress
 from pgctl.setup.rotation.presented import Listener
 from pgctl.setup.rotation.progress import Progress, Secret, Step
@@ -28,7 +29,6 @@ _TIMEOUTS = {Step.REPORT: 45.0, Step.TAKE: 35.0, Step.SPREAD: 45.0, Step.USE: 45
 """Seconds. A report waits for the step that an interrupted run has left running."""
 _ANSWER_WITHIN, _REPLAYED_WITHIN, _PAUSE = Seconds(5.0), 30.0, Seconds(0.5)
 _LOST = "Bring that host back, or if it is permanently lost: pgctl forget {}."
-_NOT_SUPPORTED = (404, 501)
 
 
 class Rotation:
@@ -165,14 +165,14 @@ class Rotation:
             hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
             raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
 
-    def _ask(self, step: Step, *names: str, **more: object) -> dict[str, Progress]:
+    def _ask(self, step: Step, *names: str, **more: Any) -> dict[str, Progress]:
         """Asks these members at once. The login is read each time, as this host's file is among those that change."""
-        body = {"secret": self._secret, "step": step, "mark": self._mark, **more}
-        calls = [member_operations.request(self.members[name], "POST", schema.ROTATE, body) for name in names]
+        request = Rotate(self._secret, self._mark, **more)
+        calls = [ApiCall.of(name, self.members[name].api_url, operations.ROTATE[step], request) for name in names]
         ctl = load.load_ctl(hosts.LAYOUT.configuration, None).ctl
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
-        return {each.call.name: _progress(member_operations.read_answer(each)) for each in answers}
+        return {each.call.name: _progress(step, member_operations.read_answer(each)) for each in answers}
 
 
 def _of_both_sites(cluster: Cluster) -> list[Member]:
@@ -181,16 +181,15 @@ def _of_both_sites(cluster: Cluster) -> list[Member]:
     return own + sorted(health.of_partner(cluster), key=lambda member: member.name)
 
 
-def _progress(result: MemberResult) -> Progress:
-    if result.outcome is RequestOutcome.DONE:
-        return json_values.record(Progress, json_values.load(result.body))
-    if result.status in _NOT_SUPPORTED:
+def _progress(step: Step, result: MemberResult) -> Progress:
+    if answer := result.read(operations.ROTATE[step]):
+        return answer
+    if result.is_unsupported:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
     if result.status is None:
         raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST.format(result.member))
-    message, hint = split_hint(result.body.strip())
-    raise PgctlError(f"{result.member}: {message}", hint=hint)
+    raise PgctlError(f"{result.member}: {result.failure}", hint=result.failure.hint)
 
 
 def _check(cluster: Cluster, secret: Secret) -> None:

@@ -1,157 +1,135 @@
 """Requests for an upgrade to another major version: checks them and writes them into the DCS."""
 
-from collections.abc import Mapping
-from dataclasses import replace
-
+from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.commands.execute import CommandExecutor
-from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.command_queue import Command, Refused, Reply
+from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
-from pgctl.agent.workers.long_commands import Document
-from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.view import ReadView, View, was_read, with_reading
+from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import BACK, FORCED, FORMAT, LIVE, Step, UpgradePlan
-from pgctl.model.values import json_values
+from pgctl.model.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Seconds
+from pgctl.rest.operation import DryRun
 from pgctl.upgrade.agent import on_server
-from pgctl.upgrade.host_report import write_host_report
+from pgctl.upgrade.host_report import HostReport
+from pgctl.upgrade.operations import CheckHost, RollBack, Upgrade
 from pgctl.upgrade.rules import fallback, parts
 
+_POSSIBLE = Reply(200, "it is possible")
 _NO_STANDBY = "no standby both streams and may become the leader"
 
 
-def upgrade(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
-    """Requests an upgrade or a rollback, or cancels one. A dry run asks the servers whether a rollback is possible."""
-    cluster = executor.store.read(budget=executor.budget())
-    if command.body.get("cancel") or command.body.get("force"):
-        change = _cancelled if command.body.get("cancel") else _fallen_back
-        plan = change(with_reading(view, cluster), command.requested_by or "an operator")
-        if isinstance(plan, str):
-            return Reply(409, plan)
-        if command.body.get("dry_run"):
-            return Reply(200, "it is possible")
-        return _write(executor.store, cluster, plan, executor.budget(), plan.fault)
-    if not command.body.get("dry_run"):
-        return _request(executor.store, cluster, view, command.body, command.requested_by, executor.budget())
-    found = _former_version(cluster, view)
-    if isinstance(found, str):
-        return Reply(409, found)
-    return executor.begin_long(replace(command, body={"former": found}), view)
-
-
-def finish(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
-    """Gives up the rollback, or else removes the data of former versions."""
-    if not was_read(view):
-        return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
-    ended = _end_rollback(executor.store, view, command.requested_by, executor.budget())
-    return ended or executor.begin_long(command, view)
-
-
-def ask_host(services: SharedServices, command: Command) -> Document | str:
-    """Reports whether this host can upgrade or roll back, or removes what an upgrade has kept. In a thread of its own."""
-    server = services.server
-    if command.method == "DELETE":
-        removed = on_server.data_upgrade(server).remove_former()
-        return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
-    former = command.body.get("former")
-    if isinstance(former, Upstream):
-        on_server.live_upgrade(server).check_rollback(former, command.deadline)
-        return "the cluster could roll back"
+def check_host(services: SharedServices, command: Command[CheckHost]) -> HostReport:
     budget = Seconds(command.deadline - services.clock.now())
-    major = json_values.integer(command.body.get("to"))
-    return write_host_report(on_server.report(server, major, budget, services.tasks.stopped))
+    return on_server.report(services.server, command.body.to, budget, services.tasks.stopped)
 
 
-def _cancelled(view: ReadView, by: str) -> UpgradePlan | str:
-    """The plan of an upgrade that an operator gives up, or why that is not possible."""
-    found = view.cluster.upgrade
-    if not found.open:
-        return "no upgrade is under way"
-    if not view.leads:
-        return "only the leader can cancel an upgrade"
-    if not found.revocable or found.stops(view.me) or (view.busy and not found.fault):
-        return f"it is too late: {found.leader} is switching to PostgreSQL {found.to}"
-    return found.abandoned(f"it was cancelled by {by}") or found
-
-
-def _fallen_back(view: ReadView, by: str) -> UpgradePlan | str:
-    """The plan by which this member takes the cluster back from a primary that is lost, or why it cannot."""
-    found = view.cluster.upgrade
-    why = f"{found.first} was lost with PostgreSQL {found.to}, and {by} gave it up"
-    return fallback.blocker(view) or found.fallen_back(FORCED, why)._replace(by=by)
-
-
-def _request(
-    where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, object], by: str, budget: Seconds
-) -> Reply:
+def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) -> Reply:
     """Writes the plan. The leader's cycles carry it out, or give it up, for example if a standby lags."""
-    if body.get("way") == BACK:
-        return _roll_back(where, cluster, view, json_values.texts(body.get("copies")), by, budget)
-    to = json_values.integer(body.get("to")) or 0
-    if (why := _blocker(cluster, view, to)) is not None:
+    request = command.body
+    cluster = executor.read_cluster()
+    if (why := _blocker(cluster, view, request.to)) is not None:
         return Reply(409, why)
     former = (view.server.version or 0) // 10000
-    plan = UpgradePlan(
-        to, str(body.get("way")), leader=view.me, old=view.server.system_identifier or "", by=by, former=former
-    )
+    identifier = view.server.system_identifier or ""
+    plan = UpgradePlan(request.to, request.way, leader=view.me, old=identifier, by=command.requested_by, former=former)
     if plan.way == LIVE:
-        wanted, with_space = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
-        first, copies = parts.assign(cluster, view.me, with_space, [wanted] if wanted else None)
+        wanted = request.first
+        first, copies = parts.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
-        back = view.me if body.get("way_back") is True else ""
-        plan = plan._replace(first=first, copies=copies, back=back, format=FORMAT)
-    return _write(where, cluster, plan, budget, f"upgrade to PostgreSQL {to} requested")
+        plan = plan._replace(first=first, copies=copies, back=view.me if request.way_back else "", format=FORMAT)
+    return _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
 
 
-def _write(where: ClusterStore, cluster: Cluster, plan: UpgradePlan, budget: Seconds, done: str) -> Reply:
-    written = where.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=budget)
+def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
+    view = with_reading(view, executor.read_cluster())
+    plan = view.cluster.upgrade
+    if not plan.open:
+        return Reply(409, "no upgrade is under way")
+    if not view.leads:
+        return Reply(409, "only the leader can cancel an upgrade")
+    if not plan.revocable or plan.stops(view.me) or (view.busy and not plan.fault):
+        return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
+    plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
+    return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
+
+
+def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
+    """Has this member take the cluster back from a primary that is lost."""
+    view = with_reading(view, executor.read_cluster())
+    if why := fallback.blocker(view):
+        return Reply(409, why)
+    by = command.requested_by or "an operator"
+    lost = view.cluster.upgrade
+    plan = lost.fallen_back(FORCED, f"{lost.first} was lost with PostgreSQL {lost.to}, and {by} gave it up")._replace(by=by)
+    return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
+
+
+def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
+    """Asks the servers whether a rollback is possible."""
+    former = _former_version(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
+    on_server.live_upgrade(services.server).check_rollback(former, command.deadline)
+    return "the cluster could roll back"
+
+
+def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View) -> Reply:
+    """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
+    cluster = executor.read_cluster()
+    _former_version(cluster, view)
+    copies = parts.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
+    plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
+    return _write(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
+
+
+def require_ended(change: ChangeRequest[None]) -> None:
+    plan = cluster_of(change).upgrade
+    if plan.open:
+        raise Refused(409, f"the upgrade to PostgreSQL {plan.to} is not over: {plan.step}")
+
+
+def end_rollback(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
+    """Gives up the rollback, so that its keeper becomes a standby. Returns None if only files are left to remove."""
+    if not was_read(view):
+        return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
+    plan = view.cluster.upgrade
+    has_rollback = plan.keeper or (plan.back_step and plan.fault)
+    if view.cluster.leader_name != view.me or plan.step != Step.DONE or not has_rollback:
+        return None
+    ended = plan._replace(back_step=Step.GIVEN_UP, fault="", by=command.requested_by)
+    reply = _write(executor, view.cluster, ended, f"{plan.keeper} gets PostgreSQL {plan.to}")
+    return reply if plan.keeper else None
+
+
+def remove_former(services: SharedServices, _command: Command[None]) -> str:
+    removed = on_server.data_upgrade(services.server).remove_former()
+    return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
+
+
+def _write(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, done: str) -> Reply:
+    written = executor.store.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=executor.budget())
     if isinstance(written, Rejected):
         return Reply(409, f"another upgrade was requested meanwhile: {written.reason}")
     return Reply(202, done)
 
 
-def _roll_back(
-    where: ClusterStore, cluster: Cluster, view: View, with_space: tuple[str, ...], by: str, budget: Seconds
-) -> Reply:
-    """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
-    former = _former_version(cluster, view)
-    if isinstance(former, str):
-        return Reply(409, former)
-    copies = parts.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), with_space)
-    plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=by, copies=copies)
-    return _write(where, cluster, plan, budget, f"rollback to PostgreSQL {plan.to} requested")
-
-
-def _former_version(cluster: Cluster, view: View) -> Upstream | str:
-    """The server that the cluster can roll back to now, or why it cannot."""
-    found = cluster.upgrade
+def _former_version(cluster: Cluster, view: View) -> Upstream:
+    """Returns the server that the cluster can roll back to now. Raises Refused."""
+    plan = cluster.upgrade
     if (why := _not_now(cluster, view)) is not None:
-        return why
-    if not found.keeper:
-        return "no member keeps a former version that follows"
-    member = cluster.member(MemberName(found.keeper))
+        raise Refused(409, why)
+    if not plan.keeper:
+        raise Refused(409, "no member keeps a former version that follows")
+    member = cluster.member(MemberName(plan.keeper))
     server = upstreams.upstream_of(view, member, slot=False) if member is not None else None
-    if found.back_step != Step.FOLLOWING or server is None:
-        return f"{found.keeper} does not follow" + (f": {found.fault}" if found.fault else "")
+    if plan.back_step != Step.FOLLOWING or server is None:
+        raise Refused(409, f"{plan.keeper} does not follow" + (f": {plan.fault}" if plan.fault else ""))
     return server
-
-
-def _end_rollback(where: ClusterStore, view: ReadView, by: str, budget: Seconds) -> Reply | None:
-    """Gives up the rollback: its keeper becomes a standby of the new version. None if no member keeps a former version."""
-    cluster, found = view.cluster, view.cluster.upgrade
-    if cluster.leader_name != view.me or found.step != Step.DONE:
-        return None
-    if not found.keeper and not (found.back_step and found.fault):
-        return None
-    ended = found._replace(back_step=Step.GIVEN_UP, fault="", by=by)
-    answer = _write(where, cluster, ended, budget, f"{found.keeper} gets PostgreSQL {found.to}")
-    return answer if found.keeper else None
 
 
 def _blocker(cluster: Cluster, view: View, to: int) -> str | None:

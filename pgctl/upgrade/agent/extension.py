@@ -4,12 +4,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from pgctl.agent.api.access import Level
-from pgctl.agent.api.validation.request import Route
 from pgctl.agent.extension import Extension
+from pgctl.agent.shared.handlers import Handler
 from pgctl.model.server import ServerState
-from pgctl.rest import schema
-from pgctl.upgrade.agent import commands, jobs, own_restart, validation
+from pgctl.upgrade import operations
+from pgctl.upgrade.agent import commands, jobs, own_restart
 from pgctl.upgrade.postgresql import place
 from pgctl.upgrade.rules import jobs as kinds
 
@@ -38,18 +37,16 @@ EXTENSION = Extension(
         kinds.DropUpgradeCopy: jobs.drop_copy,
         kinds.ChangeOver: jobs.change_over,
     },
-    routes={
-        ("POST", schema.UPGRADE_CHECK): Route(Level.OPERATE, validation.check, "begin_long"),
-        ("POST", schema.RESTART_AGENT): Route(Level.OPERATE, validation.restart_agent, "begin_long"),
-        ("POST", schema.UPGRADE): Route(Level.ADMINISTER, validation.begin, "upgrade"),
-        ("DELETE", schema.UPGRADE): Route(Level.ADMINISTER, validation.finish, "finish_upgrade"),
-    },
-    commands={"upgrade": commands.upgrade, "finish_upgrade": commands.finish},
-    long_commands={
-        schema.UPGRADE_CHECK: commands.ask_host,
-        schema.UPGRADE: commands.ask_host,
-        schema.RESTART_AGENT: own_restart.answer,
-    },
+    handlers=(
+        Handler(operations.CHECK_HOST, beside_loop=commands.check_host, turn=operations.UPGRADE.path),
+        Handler(operations.RESTART_AGENT, beside_loop=own_restart.answer),
+        Handler(operations.CANCEL, in_loop=commands.cancel),
+        Handler(operations.FALL_BACK, in_loop=commands.fall_back),
+        Handler(operations.CHECK_ROLLBACK, beside_loop=commands.check_rollback),
+        Handler(operations.ROLL_BACK, in_loop=commands.roll_back),
+        Handler(operations.UPGRADE, in_loop=commands.upgrade),
+        Handler(operations.FINISH, commands.end_rollback, commands.remove_former, check=commands.require_ended),
+    ),
     probes=(_with_marks,),
     cleanups=(partial(place.settle, keep_copy=True),),
 )

@@ -14,8 +14,8 @@ import pgctl
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import data_dir_lock, updates
-from pgctl.agent.workers.long_commands import Document
 from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.rest.operation import DryRun
 from pgctl.setup import host
 from pgctl.upgrade.outdated import AgentRelease
 
@@ -31,14 +31,14 @@ def why_not(pid: int) -> str | None:
     return None if "Restart=always" in unit else "its unit lacks Restart=always"
 
 
-def answer(_services: SharedServices, command: Command) -> Document:
+def answer(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
     """Reports the releases. Unless it is a dry run, an outdated agent then ends, perhaps before its answer has left."""
     release = AgentRelease(pgctl.__version__, updates.installed_version())
     if release.outdated:
         release = release._replace(problem=why_not(os.getpid()) or "")
-        if not release.problem and not command.body["dry_run"]:
+        if not release.problem and not command.body.dry_run:
             os.kill(os.getpid(), signal.SIGTERM)
-    return release._asdict()
+    return release
 
 
 def main(words: list[str]) -> int:

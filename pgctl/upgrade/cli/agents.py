@@ -10,10 +10,9 @@ from pgctl.cli.session import Login, Session
 from pgctl.cli.target import server_addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError
-from pgctl.rest import schema
-from pgctl.upgrade import outdated
+from pgctl.rest.operation import DryRun
+from pgctl.upgrade import operations, outdated
 from pgctl.upgrade.outdated import AgentRelease
 
 Agents = Mapping[str, AgentRelease]
@@ -27,9 +26,9 @@ def read(context: CommandContext, cluster: Cluster, login: Login) -> Agents:
     """A member that does not answer is left out: it blocks the upgrade, as it reports no binaries either."""
     found = {name: outdated.agent(each) for name, each in member_operations.ask_cluster(context, cluster).items()}
     later = [member for member in cluster.members if not found.get(member.name, AgentRelease()).before_1]
-    for result in member_operations.send(context, later, "POST", schema.RESTART_AGENT, {"dry_run": True}, _ANSWER_WITHIN):
-        if result.outcome is RequestOutcome.DONE:
-            found[result.member] = json_values.record(AgentRelease, json_values.load(result.body))
+    for result in member_operations.send(context, later, operations.RESTART_AGENT, DryRun(True)):
+        if release := result.read(operations.RESTART_AGENT):
+            found[result.member] = release
         elif result.member in found:
             found[result.member] = found[result.member]._replace(problem=result.text or str(result.outcome))
     for name in [name for name, each in found.items() if each.before_1]:
@@ -65,5 +64,5 @@ def request_restart(
         with suppress(PgctlError):
             _through_server(cluster, member.name, login, _PROGRAM)
         return None
-    result = member_operations.call(context, member, "POST", schema.RESTART_AGENT, {"dry_run": False}, _ANSWER_WITHIN)
+    result = member_operations.call(context, member, operations.RESTART_AGENT, DryRun(False))
     return result if result.outcome in (RequestOutcome.REFUSED, RequestOutcome.UNREACHABLE) else None

@@ -14,16 +14,18 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
-from pgctl.model.upgrade import BACK
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
 from pgctl.rest import schema
+from pgctl.rest.operation import DryRun
 from pgctl.setup.proxy import behaviours
+from pgctl.upgrade import operations
 from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, proxies, read, rollback
 from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
+from pgctl.upgrade.operations import RollBack, Upgrade
 from pgctl.verdict.checks import Finding
 
 _OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
@@ -97,7 +99,7 @@ def upgrade(
     context.require_dcs()
     if dry_run:
         is_minor = to is None and not (cancel or back or finish)
-        permission.check_leader(context, found, schema.RESTART if is_minor else schema.UPGRADE)
+        permission.check_leader(context, found, schema.RESTART if is_minor else operations.UPGRADE.path)
     if cancel:
         return _cancel(context, found, read_only, force)
     if back:
@@ -150,8 +152,8 @@ def _major(
     hint += _OTHER_WAY if live and not checks.blockers(found, Way.IN_PLACE) else ""
     _agree(context, plan, major.title(reading), "nothing was upgraded", hint, force=force)
     parts = major.assign(cluster, reading)
-    more = {"first": parts.first, "copies": list(parts.copies), "way_back": kept} if live else {}
-    major_run.request(context, cluster, {"to": reading.to, "way": way, **more})
+    request = Upgrade(reading.to, way, parts.first, parts.copies, kept) if live else Upgrade(reading.to, way)
+    major_run.request(context, cluster, operations.UPGRADE, request)
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 
 
@@ -172,24 +174,26 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
         return _follow(context, cluster, session.login(context, None, None, None), dry_run)
     have_space = rollback.with_space(read.read_hosts(context, cluster))
     plan = rollback.forecast(cluster, have_space)
-    plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, {"way": BACK}))
+    plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, operations.CHECK_ROLLBACK))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question, hint = f"Roll {cluster.scope} back to its former major version?", "`pgctl list` shows the members."
     _agree(context, plan, question, "nothing was changed", hint, force=force)
-    major_run.request(context, cluster, {"way": BACK, **({"copies": list(have_space)} if have_space else {})})
+    major_run.request(context, cluster, operations.ROLL_BACK, RollBack(have_space))
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
 def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Has the former leader take the cluster back from a primary that is lost."""
-    body, former = {"way": BACK, "force": True}, cluster.upgrade.leader
-    plan = rollback.forecast_fallback(cluster)._replace(problems=major_run.blockers(context, cluster, body, former))
+    former = cluster.upgrade.leader
+    plan = rollback.forecast_fallback(cluster)._replace(
+        problems=major_run.blockers(context, cluster, operations.FALL_BACK, former)
+    )
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question = f"Give up what only {cluster.upgrade.first} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
     _agree(context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force)
-    major_run.request(context, cluster, body, former)
+    major_run.request(context, cluster, operations.FALL_BACK, DryRun(False), former)
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
@@ -198,13 +202,12 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
-    body = {"cancel": True}
-    plan = major.forecast_cancel(cluster)._replace(problems=major_run.blockers(context, cluster, body))
+    plan = major.forecast_cancel(cluster)._replace(problems=major_run.blockers(context, cluster, operations.CANCEL))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint, unasked = "`pgctl list` shows how it stands.", force or not prompt.on_terminal()
     _agree(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
-    major_run.request(context, cluster, body)
+    major_run.request(context, cluster, operations.CANCEL, DryRun(False))
     return major_run.follow_cancellation(context, cluster)
 
 

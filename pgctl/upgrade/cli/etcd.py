@@ -9,22 +9,17 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.cluster import Cluster
-from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdHost
-from pgctl.rest import schema
+from pgctl.rest.operation import DryRun
+from pgctl.setup.operations import RESTART_ETCD
 
 _PROBE_TIMEOUT = 10.0
-_RESTART_TIMEOUT = 95.0
-"""Seconds. The agent's own limit is 90."""
-_NOT_SUPPORTED = (404, 501)
 Hosts = Mapping[str, EtcdHost]
 
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """Asks each member about the etcd on its host. The result is empty with an external DCS, and with older agents."""
-    results = member_operations.send(
-        context, cluster.members, "POST", schema.RESTART_ETCD, {"dry_run": True}, _PROBE_TIMEOUT
-    )
+    results = member_operations.send(context, cluster.members, RESTART_ETCD, DryRun(True), _PROBE_TIMEOUT)
     found = {result.member: _read_host(result) for result in results}
     return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
 
@@ -64,7 +59,7 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
         assert member is not None, "only members were asked"
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
-        answer = member_operations.call(context, member, "POST", schema.RESTART_ETCD, {"dry_run": False}, _RESTART_TIMEOUT)
+        answer = member_operations.call(context, member, RESTART_ETCD, DryRun(False))
         results.append(_result(answer))
         context.print_message(member_operations.describe(results[-1]))
         if results[-1].outcome not in SUCCESSFUL:
@@ -74,9 +69,7 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
 
 def _read_host(result: MemberResult) -> EtcdHost:
     """Parses an agent's answer. The result is empty if the agent does not know the request."""
-    if result.outcome is RequestOutcome.DONE:
-        return json_values.record(EtcdHost, json_values.load(result.body))
-    return EtcdHost() if result.status in _NOT_SUPPORTED else EtcdHost(problem=f"{result.member}: {result.text}")
+    return result.read(RESTART_ETCD) or EtcdHost(problem="" if result.is_unsupported else f"{result.member}: {result.text}")
 
 
 def _result(result: MemberResult) -> MemberResult:

@@ -7,7 +7,6 @@ from pgctl.model import backup
 from pgctl.model.upgrade import FORMAT
 from pgctl.model.values import json_values
 from pgctl.model.values.sql_names import quoted
-from pgctl.primitives.errors import split_hint
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
@@ -236,7 +235,5 @@ def marks(reading: Reading) -> Iterator[Fact]:
 def not_tried(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.equipped.items():
         if host.not_run:
-            why, hint = split_hint(host.not_run)
-            yield Fact(
-                f"the trial of pg_upgrade on {name} was incomplete", why, hint or reading.command("explain", name), name
-            )
+            fix = host.not_run.hint or reading.command("explain", name)
+            yield Fact(f"the trial of pg_upgrade on {name} was incomplete", str(host.not_run), fix, name)

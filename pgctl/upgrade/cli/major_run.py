@@ -1,6 +1,6 @@
 """Requests a major upgrade or its rollback, and follows it through the DCS. A later run can resume following it."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -11,11 +11,11 @@ from pgctl.model import health, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.rest import schema
+from pgctl.rest.operation import DryRun, Operation, Q
+from pgctl.upgrade import operations
 from pgctl.upgrade.cli import major, post_upgrade
+from pgctl.upgrade.operations import Upgrade
 
-_REMOVED_WITHIN = 305.0
-"""Seconds. An agent answers after 300 at the latest, and then continues to remove the data."""
 _POLL_INTERVAL = 5.0
 _PROGRESS_EVERY = 30.0
 """Seconds between two lines of progress. A terminal also shows the latest one."""
@@ -23,38 +23,33 @@ _STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def request(context: CommandContext, cluster: Cluster, body: Mapping[str, object], to: str = "") -> None:
+def request(context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "") -> None:
     """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
-    if first := str(body.get("first") or ""):  # if it does not stream in time, the leader's agent refuses
+    if isinstance(body, Upgrade) and (first := body.first):  # if it does not stream in time, the leader's agent refuses
         deadline = context.deadline(_STREAMS_WITHIN)
         context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _POLL_INTERVAL)
-    result = _ask(context, cluster, "POST", body, 30.0, to)
+    result = _ask(context, cluster, operation, body, to)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
-        verb = "cancel" if body.get("cancel") else "begin"
+        verb = "cancel" if operation is operations.CANCEL else "begin"
         raise PgctlError(f"{to or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
 
 
-def blockers(context: CommandContext, cluster: Cluster, body: Mapping[str, object], to: str = "") -> tuple[str, ...]:
+def blockers(context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], to: str = "") -> tuple[str, ...]:
     """Asks that agent what blocks a rollback or a cancellation."""
     if cluster.member(to or cluster.leader_name or "") is None:
         return (f"{to}, which has the former version, is unreachable" if to else "there is no leader",)
-    result = _ask(context, cluster, "POST", {**body, "dry_run": True}, 125.0, to)
+    result = _ask(context, cluster, operation, DryRun(True), to, 125.0)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
 def _ask(
-    context: CommandContext,
-    cluster: Cluster,
-    method: str,
-    body: Mapping[str, object] | None = None,
-    within: float = 30.0,
-    to: str = "",
+    context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "", within: float = 30.0
 ) -> MemberResult:
     """Sends a request to the agent of `to`, by default the leader's. Raises PgctlError when there is none."""
     member = cluster.member(to or cluster.leader_name or "")
     if member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
-    return member_operations.call(context, member, method, schema.UPGRADE, body, within)
+    return member_operations.call(context, member, operation, body, within)
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
@@ -141,13 +136,13 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
-    results = member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=_REMOVED_WITHIN)
+    results = member_operations.send(context, cluster.members, operations.FINISH, None)
     return [each.worded(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.") for each in results]
 
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
-    plan, result = cluster.upgrade, _ask(context, cluster, "DELETE")
+    plan, result = cluster.upgrade, _ask(context, cluster, operations.FINISH, None)
     if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
     context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")

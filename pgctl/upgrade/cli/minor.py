@@ -17,6 +17,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
 from pgctl.primitives.units import Instant, show_list, show_version
+from pgctl.rest.operations import Restart
 from pgctl.upgrade import outdated
 from pgctl.upgrade.cli import agents, read
 from pgctl.upgrade.cli.agents import Agents
@@ -183,7 +184,7 @@ def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -
         until = Instant(context.clock.now() + longest)
         moved = leader_restart.restart(context, cluster.scope, member, until)
         return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it is not the leader any more")
-    result = member_operations.restart(context, cluster.scope, member, {}, longest)
+    result = member_operations.restart(context, cluster.scope, member, Restart(), longest)
     if result.outcome is not RequestOutcome.DONE:
         return result
     if (missing := _await_all(context, cluster.scope, member)) is not None:

@@ -11,13 +11,12 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, UsageError
-from pgctl.rest import schema
+from pgctl.upgrade import operations
 from pgctl.upgrade.cli import catalogs
 from pgctl.upgrade.cli.reading import Database, Reading, Row
-from pgctl.upgrade.host_report import HostReport, read_host_report
+from pgctl.upgrade.host_report import HostReport
+from pgctl.upgrade.operations import CheckHost
 
-_AGENT_TIMEOUT = 305.0
-"""Seconds for an agent's answer. The agent's own limit is 300."""
 _QUERY_TIMEOUT = 60.0
 _FIRST = ("postgres", "template1")
 """The databases to try for the first session. An administrator may have dropped `postgres`."""
@@ -105,8 +104,7 @@ def read_hosts(
 ) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted((each for each in health.with_silent(cluster) if each.name not in but), key=lambda member: member.name)
-    body: Mapping[str, object] = {} if to is None else {"to": to}
-    results = member_operations.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT_TIMEOUT)
+    results = member_operations.send(context, members, operations.CHECK_HOST, CheckHost(to))
     return {result.member: _report(result) for result in results}
 
 
@@ -115,5 +113,4 @@ def _report(result: member_operations.MemberResult) -> HostReport | str:
         return "it runs Patroni, or an older pgctl"
     if result.status == 500:  # agents of earlier releases import this code late, from the package that has replaced theirs
         return f"{result.text}. If it still runs an earlier release than is installed, restart it: pgctl upgrade"
-    report = read_host_report(result.body) if result.status == 200 else None
-    return report or result.text or str(result.outcome)
+    return result.read(operations.CHECK_HOST) or result.text or str(result.outcome)

@@ -60,7 +60,7 @@ def objections(
             in_time = Instant(until - _REST)  # with very many tables, give up this test and keep the rest
             return replace(found, refused=refused(old, empty, owner, conn, in_time))
     except ServerError as error:
-        return replace(found, not_run=error.with_hint)
+        return replace(found, not_run=error.failure)
 
 
 def require_socket(old: Instance) -> None:

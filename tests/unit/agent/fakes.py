@@ -52,6 +52,7 @@ from pgctl.primitives.units import Instant, Seconds, Wall
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
+from tests.unit.agent.all_handlers import HANDLERS
 
 SETTINGS = Settings(ttl=12)
 
@@ -615,7 +616,8 @@ class LoopingAgent(FakeAgent):
             self.services,
             self.reload,
             lambda section: (),
-            lambda command: None,
+            lambda handler, command: None,
+            HANDLERS,
         )
         self.watcher = StoreWatcher(self.store, self.wakeup)
         self.loop = Loop(self.services, self.driver, self.executor, self.lease_renewer, self.watcher, self.host, self.reload)

@@ -18,6 +18,7 @@ from pgctl.model.settings import Settings
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
+from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import rest_services
 
 CLOCK = SystemClock()
@@ -34,7 +35,7 @@ class Agent:
         services = rest_services(self.host)
         self.state, self.members = services.published_state, services.client
         self.orders, self.wakeup = services.command_queue, services.wakeup
-        self.server = RestServer(section, services)
+        self.server = RestServer(section, services, handlers=HANDLERS)
         self.server.start()
         self.address = f"127.0.0.1:{self.server.ports[0]}"
 

@@ -8,8 +8,9 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.api import access
-from pgctl.agent.api.access import Access, Level, Requester
+from pgctl.agent.api.access import Access, Requester
 from pgctl.config.sections import Credentials, RestSection
+from pgctl.rest.operation import Level
 from tests.unit.agent.snapshots import cluster
 
 NOBODY: frozenset[str] = frozenset()

@@ -2,22 +2,24 @@
 
 import json
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 import pytest
 
 from pgctl.agent.api import routes
 from pgctl.agent.api.validation.request import AcceptedCommand
-from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.agent.wiring import FEATURES
 from pgctl.ha.types.jobs import Clone
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest.operations import Forget, Reinitialize, Restart
 from tests.unit.agent import snapshots
+from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.snapshots import NOW, STANDBY_CLUSTER, WALL, cluster, primary, snapshot, standby
 
 REPLICA = snapshot(standby(), cluster())
@@ -34,9 +36,7 @@ UNCLEAR = "Unable to parse scheduled timestamp. It should be in an unambiguous f
 def send(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> Reply | AcceptedCommand | Ping:
     """`body` None: none; bytes as they are; else as JSON."""
     raw = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    return routes.answer(
-        replace(routes.parse_request(method, path, {**ROUTES, **FEATURES.routes}), body=raw), found, Instant(NOW), WALL
-    )
+    return routes.answer(replace(routes.parse_request(method, path, HANDLERS), body=raw), found, Instant(NOW), WALL)
 
 
 def refusal(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> tuple[int, str]:
@@ -144,13 +144,13 @@ def test_restarts_refused(body: dict[str, object], found: AgentSnapshot, status:
     ],
 )
 def test_restarts_accepted(body: Any, checked: dict[str, object]) -> None:
-    assert order("POST", "/restart", body).body == checked
+    assert order("POST", "/restart", body).body == Restart(**checked)
 
 
 def test_a_restart_is_waited_for_as_long_as_it_may_take() -> None:
-    assert order("POST", "/restart").timeout == Seconds(300 + 30 + 30 + 300), "checkpoint, clients, stop, start"
-    assert order("POST", "/restart", {"timeout": "10min"}).timeout == Seconds(600 + 30 + 30 + 600)
-    assert order("POST", "/restart", {"schedule": LATER}).timeout == Seconds(30)
+    assert order("POST", "/restart").limit.seconds == Seconds(300 + 30 + 30 + 300), "checkpoint, clients, stop, start"
+    assert order("POST", "/restart", {"timeout": "10min"}).limit.seconds == Seconds(600 + 30 + 30 + 600)
+    assert order("POST", "/restart", {"schedule": LATER}).limit.seconds == Seconds(30)
 
 
 def test_cancelling_is_an_order_without_body() -> None:
@@ -172,14 +172,14 @@ def test_reinitializations_refused(body: Any, found: AgentSnapshot, status: int,
 
 
 def test_reinitializations_accepted_by_both_spellings() -> None:
-    assert order("POST", "/reinitialize").body == {"force": False, "from_leader": False}
-    assert order("POST", "/reinitialize", {"force": True}, BUSY).body == {"force": True, "from_leader": False}
+    assert order("POST", "/reinitialize").body == Reinitialize(force=False, from_leader=False)
+    assert order("POST", "/reinitialize", {"force": True}, BUSY).body == Reinitialize(force=True, from_leader=False)
     for name in ("from_leader", "from-leader"):
-        assert order("POST", "/reinitialize", {name: "on"}).body == {"force": False, "from_leader": True}
+        assert order("POST", "/reinitialize", {name: "on"}).body == Reinitialize(force=False, from_leader=True)
 
 
 def test_who_is_to_be_forgotten_has_a_name() -> None:
-    assert order("POST", "/forget", {"member": "old"}).body == {"member": "old"}
+    assert order("POST", "/forget", {"member": "old"}).body == Forget("old")
     assert refusal("POST", "/forget", {"name": "old"}, LEADER)[0] == 400
 
 
@@ -198,18 +198,18 @@ def test_a_switchover_needs_a_reading_of_the_store() -> None:
         ("/switchover", {"leader": "b", "site": "east"}, {"leader": "b", "candidate": None, "site": "east"}),
         ("/switchover", {"leader": "b", "member": "c"}, SWITCH),
         ("/switchover", {"leader": "b", "candidate": ""}, {"leader": "b", "candidate": None}),
-        ("/switchover", SWITCH | {"scheduled_at": LATER}, SWITCH | {"scheduled_at": LATER}),
+        ("/switchover", SWITCH | {"scheduled_at": LATER}, SWITCH | {"scheduled_at": datetime.fromisoformat(LATER)}),
         ("/failover", {"candidate": "c"}, {"leader": None, "candidate": "c"}),
         ("/failover", SWITCH, SWITCH),
     ],
 )
 def test_switchovers_accepted(path: str, body: dict[str, object], checked: dict[str, object]) -> None:
-    assert order("POST", path, body).body == checked
+    assert order("POST", path, body).body == FailoverRequest(**checked)
 
 
 def test_a_leader_whose_agent_was_just_started_takes_the_order_and_looks_first() -> None:
     blank = snapshots.blank().read()
-    assert order("POST", "/switchover", SWITCH, blank).body == SWITCH
+    assert order("POST", "/switchover", SWITCH, blank).body == FailoverRequest(**SWITCH)
     assert refusal("POST", "/reinitialize", None, blank) == (503, "the DCS cannot be read: no reading yet")
 
 
@@ -220,11 +220,11 @@ def test_a_reading_that_is_too_old_is_said_to_be() -> None:
 
 def test_who_waits_for_a_switchover_in_vain_is_told_that_it_may_still_happen() -> None:
     accepted = order("POST", "/switchover", SWITCH)
-    assert (accepted.timeout, accepted.timeout_reply) == (
+    assert (accepted.limit.seconds, accepted.limit.reply) == (
         Seconds(20),
         Reply(503, "Switchover status unknown after 20 seconds; operation may still be in progress"),
     )
-    assert order("POST", "/failover", {"candidate": "c"}).timeout_reply.body.startswith("Failover status unknown")
+    assert order("POST", "/failover", {"candidate": "c"}).limit.reply.body.startswith("Failover status unknown")
 
 
 FAILSAFE = Settings(failsafe_mode=True)

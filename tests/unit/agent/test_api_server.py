@@ -21,7 +21,6 @@ from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import SLOWEST
 from pgctl.agent.api.server import RestServer
-from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
 from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import MemberConfig, View
@@ -36,10 +35,12 @@ from pgctl.model.settings import Settings
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, PeerError
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest import operations
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.setup.agent.extension import EXTENSION as setup
+from pgctl.rest.operations import Restart
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
+from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, refuse_positions, rest_services
 
 LOCAL = RestSection(listen_host="127.0.0.1", listen_port=0)
@@ -55,7 +56,7 @@ class Site:
         self.wakeup, self.command_queue = services.wakeup, services.command_queue
         self.published_state, self.lease, self.members = services.published_state, services.lease, services.client
         self.lead()
-        self.server = RestServer(section, services, slowest, routes={**ROUTES, **setup.routes})
+        self.server = RestServer(section, services, slowest, handlers=HANDLERS)
         self.server.start()
 
     def lead(self, reading: Cluster | None = None, me: MemberConfig | None = None) -> None:
@@ -392,7 +393,7 @@ def test_an_order_goes_into_the_queue_and_its_reply_comes_back_from_another_thre
     requester = threading.Thread(target=lambda: received.append(site.send(post("/restart?x=1", b'{"timeout": "5s"}'))))
     requester.start()
     order = site.order()
-    assert (order.method, order.path, order.query, order.body) == ("POST", "/restart", {"x": "1"}, {"timeout": 5.0})
+    assert (order.operation, order.query, order.body) == (operations.RESTART, {"x": "1"}, Restart(timeout=5.0))
     assert order.deadline > CLOCK.now()
     assert status(site.send(CLOSE)) == 200, "others do not wait for it"
     order.reply(Reply(200, "restarted successfully"))
@@ -413,7 +414,7 @@ def test_an_order_nobody_takes_is_answered_at_its_limit(site: Site) -> None:
 
 def test_a_full_queue_is_503_at_once(site: Site) -> None:
     for _ in range(MAX_WAITING):
-        site.command_queue.put(Command("POST", "/reload", {}, {}, None, lambda reply: None))
+        site.command_queue.put(Command(operations.RELOAD, None, lambda reply: None))
     assert status(site.send(post("/reload"))) == 503
 
 
@@ -472,7 +473,7 @@ def test_an_order_that_offers_an_upgrade_keeps_its_body(site: Site) -> None:
             for piece in pieces:
                 wire.sendall(piece)
             order = site.order()
-            assert order.body == {"schedule": "2099-01-01T00:00:00+00:00"}
+            assert order.body == Restart("2099-01-01T00:00:00+00:00")
             order.reply(Reply(202, "Restart scheduled"))
             assert reply(wire)[0] == 202
 
@@ -869,7 +870,7 @@ def test_half_handshakes_of_one_client_keep_no_health_check_out(certificates: Pa
 
 @pytest.mark.parametrize(("who", "may"), [("192.0.2.9", False), ("127.0.0.1", True)])
 def test_whoever_proves_nothing_names_programs_from_this_host_alone(site: Site, who: str, may: bool) -> None:
-    order = replace(routes.parse_request("PATCH", "/config"), body=b'{"ttl": 20}')
+    order = replace(routes.parse_request("PATCH", "/config", HANDLERS), body=b'{"ttl": 20}')
     steps = site.server.handler.answer(order, Requester(who, is_local=who == "127.0.0.1"))
     checked = threading.Event()
     next(steps).begin(checked.set)
@@ -1038,7 +1039,9 @@ def test_commands_without_an_account_keep_no_health_check_out(site: Site, monkey
     monkeypatch.setattr(resource, "getrlimit", lambda _: (16, 4096))
     with ExitStack() as stack:
         for _ in range(5):
-            stack.enter_context(site.connect()).sendall(post("/join", b'{"secret": "x"}'))
+            stack.enter_context(site.connect()).sendall(
+                post("/join", b'{"secret": "x", "name": "d", "address": "192.0.2.4"}')
+            )
             site.order()
         assert status(site.send(CLOSE)) == 200
 

@@ -9,6 +9,7 @@ from pgctl.model import settings
 from pgctl.model.values import program_settings
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
+from tests.unit.agent import all_handlers
 from tests.unit.agent.fakes import FakeClock
 
 
@@ -18,7 +19,7 @@ def patch(stored: str | None, body: dict[str, object], kept: dict[str, object] |
     store = ClusterStore(InprocStore(shared, "a", clock), "prod")
     if stored is not None:
         InprocStore(shared, "b", clock).put("config", stored, budget=Seconds(1))
-    command = Command("PATCH", "/config", {}, body, None, lambda reply: None)
+    command = Command(all_handlers.read("PATCH", "/config", body)[0].operation, body, lambda reply: None)
     reply, _ = change_settings.change(store, command, lambda section: (), lambda: Seconds(1), kept)
     return reply, shared.values().get("config")
 

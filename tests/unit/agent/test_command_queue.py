@@ -4,10 +4,11 @@ import select
 
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, CommandQueue, Reply
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.rest.operation import NO_BODY, Level, Operation
 
 
 def command(path: str) -> Command:
-    return Command("POST", path, {}, {}, None, lambda reply: None)
+    return Command(Operation("POST", path, Level.OPERATE, NO_BODY, str), None, lambda reply: None)
 
 
 def test_it_wakes_the_loop_and_gives_commands_in_turn() -> None:
@@ -15,7 +16,7 @@ def test_it_wakes_the_loop_and_gives_commands_in_turn() -> None:
     command_queue = CommandQueue(wakeup)
     assert command_queue.put(command("/reload")) and command_queue.put(command("/restart"))
     assert select.select([wakeup], [], [], 0)[0]
-    assert [command_queue.take().path for _ in range(2)] == ["/reload", "/restart"]
+    assert [command_queue.take().operation.path for _ in range(2)] == ["/reload", "/restart"]
     assert command_queue.take() is None and command_queue.empty
     wakeup.close()
 

@@ -8,12 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands import results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.commands.scheduled_restart import Dropped, Turn
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
@@ -32,12 +30,12 @@ from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.errors import ConfigError, ServerError
 from pgctl.primitives.units import Instant, Seconds, version_number
-from pgctl.rest import schema
+from pgctl.rest import operations
 from pgctl.rest.client import MemberClient
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
+from tests.unit.agent import all_handlers
 from tests.unit.agent.fakes import FakeClock
 
-ALL_ROUTES = {**ROUTES, **FEATURES.routes}
 STARTED = "2026-01-01 00:00:00.000000+00:00"
 ME, OTHER = MemberName("a"), MemberName("b")
 
@@ -78,7 +76,7 @@ class CommandClient:
             self.reload,
             self.rejected,
             self.begin_long,
-            more=FEATURES.commands,
+            all_handlers.HANDLERS,
         )
 
     def rejected(self, section: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
@@ -88,7 +86,7 @@ class CommandClient:
         names = [name for parameters in section.values() for name in parameters if name != "work_mem"]
         return tuple(RejectedParameter(name, "1", "unknown") for name in names)
 
-    def begin_long(self, command: Command) -> Reply | None:
+    def begin_long(self, _handler, command: Command) -> Reply | None:
         """Takes one, and is busy with it."""
         self.long_commands.append(command)
         return None if len(self.long_commands) == 1 else Reply(503, "too many are under way")
@@ -115,15 +113,9 @@ class CommandClient:
         """The answer given at once; None when it is to come."""
         before = len(self.replies)
         now = self.clock.now()
+        handler, request = all_handlers.read(method, path, body)
         order = Command(
-            method,
-            path,
-            query or {},
-            body or {},
-            ALL_ROUTES[method, path].act,
-            self.replies.append,
-            Instant(now + limit),
-            may_name_programs=may_name_programs,
+            handler.operation, request, self.replies.append, Instant(now + limit), "", may_name_programs, query or {}
         )
         self.executor.execute(order, seen or view())
         return self.replies[-1] if len(self.replies) > before else None
@@ -635,7 +627,9 @@ def test_what_the_server_cannot_take_is_not_stored() -> None:
     assert refused is not None and refused.status == 400
     assert 'work_men = "1": unknown.' in refused.body
     asked = client.order("POST", "/config", wrong)
-    assert asked is not None and schema.read_rejected(asked.body) == (RejectedParameter("work_men", "1", "unknown"),)
+    assert asked is not None and operations.CHECK_SETTINGS.read_answer(asked.body).rejected == (
+        RejectedParameter("work_men", "1", "unknown"),
+    )
     assert client.shared_store.values()["config"] == '{"postgresql":{"parameters":{"old":1}}}'
     stored = client.order("PATCH", "/config", {"postgresql": {"parameters": {"work_mem": 1}}})
     assert stored is not None and stored.status == 200
@@ -643,14 +637,6 @@ def test_what_the_server_cannot_take_is_not_stored() -> None:
     assert unchecked is not None and unchecked.status == 200
     forced = client.order("PATCH", "/config", wrong, query={"force": "true"})
     assert forced is not None and forced.status == 200
-
-
-def test_each_order_of_the_table_is_carried_out_by_a_method() -> None:
-    assert {
-        name
-        for order in ALL_ROUTES.values()
-        if (name := order.act) and name not in FEATURES.commands and not callable(getattr(CommandExecutor, name))
-    } == set()
 
 
 def test_a_request_that_is_not_carried_out_leaves_an_event(client: CommandClient) -> None:

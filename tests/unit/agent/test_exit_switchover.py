@@ -14,6 +14,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest import operations
 from tests.unit.agent.fakes import FakeAgent, eventually
 
 
@@ -38,7 +39,7 @@ class EndingLeader(FakeAgent):
 def test_a_switchover_to_whoever_is_fit_is_ordered_once() -> None:
     leader = EndingLeader("b")
     command = leader.command()
-    assert (command.method, command.path, command.body) == ("POST", "/switchover", {"leader": "a"})
+    assert (command.operation, command.body) == (operations.SWITCHOVER, FailoverRequest("a"))
     assert not leader.exit_switchover.done() and leader.command_queue.empty
 
 

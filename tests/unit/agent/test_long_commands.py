@@ -2,6 +2,7 @@
 
 import queue
 import threading
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -11,25 +12,29 @@ from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Instant
+from tests.unit.agent import all_handlers
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, shared_services
 
-PATH = "/work"
+PATH = "/stop"
 
 
 class Asked:
     """Commands and their replies, in the order in which these came."""
 
-    def __init__(self, answers):
+    def __init__(self, work=None, **services):
+        """Without `work` the real handlers answer."""
+        self.work = work
         self.clock = FakeClock()
         published = SimpleNamespace(last_view=SimpleNamespace(settings=Settings()))
-        self.services = shared_services(clock=self.clock, published_state=published)
-        self.commands = LongCommands(self.services, answers)
+        self.services = shared_services(clock=self.clock, published_state=published, **services)
+        self.commands = LongCommands(self.services)
         self.replies: queue.Queue[Reply] = queue.Queue()
 
     def begin(self, path, body=None, method="POST", within=1e9):
         deadline = Instant(self.clock.now() + within)
-        command = Command(method, path, {}, body or {}, None, self.replies.put, deadline)
-        return self.commands.begin(command)
+        handler, request = all_handlers.read(method, path, body)
+        handler = replace(handler, beside_loop=self.work or handler.beside_loop)
+        return self.commands.begin(handler, Command(handler.operation, request, self.replies.put, deadline))
 
     def reply(self, path, body=None, method="POST"):
         assert self.begin(path, body, method) is None
@@ -47,7 +52,7 @@ def raises(error):
     ("error", "status"), [(RequestRefused("no"), 403), (ServerError("no"), 503), (ValueError("no"), 500)]
 )
 def test_an_error_is_the_answer(error, status):
-    asked = Asked({PATH: raises(error)})
+    asked = Asked(raises(error))
     assert asked.reply(PATH).status == status
 
 
@@ -61,7 +66,7 @@ def test_commands_of_a_kind_run_in_turn_and_late_ones_not_at_all():
         running.pop()
         return "done"
 
-    asked = Asked({PATH: read})
+    asked = Asked(read)
     assert [asked.begin(PATH, within=within) for within in (9, 0, 9)] == [None] * 3
     go_on.set()
     assert [asked.replies.get(timeout=PATIENCE).status for _ in range(2)] == [200] * 2
@@ -77,7 +82,7 @@ def test_only_so_many_wait_and_the_agents_end_ends_the_first():
             threading.Event().wait(0.01)
         raise ServerError("pg_upgrade was cancelled")
 
-    asked = Asked({PATH: report})
+    asked = Asked(report)
     assert asked.begin(PATH) is None and begun.wait(PATIENCE)
     refused = [asked.begin(PATH) for _ in range(6)]
     assert [reply and reply.status for reply in refused] == [None] * 4 + [503] * 2
@@ -87,6 +92,6 @@ def test_only_so_many_wait_and_the_agents_end_ends_the_first():
 
 def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
     monkeypatch.setattr(threading.Thread, "start", no_thread)
-    asked = Asked({})
+    asked = Asked()
     assert asked.begin(PATH).status == 503
     asked.services.tasks.stop()

@@ -16,6 +16,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
 from pgctl.primitives.units import Instant, Seconds, Wall
+from pgctl.rest import operations
 from tests.inproc import CallOutcome, Fault, InprocStore
 from tests.unit.agent.fakes import PATIENCE, FakeClock, LoopingAgent, eventually
 
@@ -104,7 +105,7 @@ def test_a_bug_in_a_command_is_answered_and_the_cycle_runs(agent: LoopingAgent) 
     replies: list[Reply] = []
     agent.loop.turn()
     done = agent.cycles
-    agent.command_queue.put(Command("POST", "/forget", {}, {}, "forget", replies.append))  # the body lacks its member
+    agent.command_queue.put(Command(operations.FORGET, None, replies.append))  # the body lacks its member
     agent.loop.turn()
     assert [reply.status for reply in replies] == [500] and agent.cycles > done
 
@@ -148,7 +149,7 @@ def test_a_fence_that_died_is_put_up_again(agent: LoopingAgent) -> None:
 def test_orders_are_taken_before_the_cycle_but_the_first(agent: LoopingAgent) -> None:
     replies: list[Reply] = []
     now = agent.clock.now()
-    agent.command_queue.put(Command("POST", "/reload", {}, {}, "reload", replies.append, Instant(now + PATIENCE)))
+    agent.command_queue.put(Command(operations.RELOAD, None, replies.append, Instant(now + PATIENCE)))
     agent.loop.turn()
     assert not replies
     agent.loop.turn()
@@ -207,9 +208,7 @@ def test_many_orders_take_as_many_cycles_and_none_is_forgotten(agent: LoopingAge
     replies: list[Reply] = []
     now = agent.clock.now()
     for _ in range(3):
-        agent.command_queue.put(
-            Command("DELETE", "/restart", {}, {}, "unschedule_restart", replies.append, Instant(now + PATIENCE))
-        )
+        agent.command_queue.put(Command(operations.CANCEL_RESTART, None, replies.append, Instant(now + PATIENCE)))
     for _ in range(2):
         agent.loop.turn()
     assert len(replies) == 1

@@ -18,6 +18,7 @@ from pgctl.model.events import Event, Journal, Refused
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import MemberName
 from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.rest import operations
 from tests.unit.agent import browser, site
 from tests.unit.agent.browser import Browser
 from tests.unit.agent.fakes import PATIENCE, eventually
@@ -198,7 +199,7 @@ def test_an_order_shows_what_it_would_do_before_it_is_sent(page: Browser, agent:
     assert agent.orders.empty
     page.evaluate("document.querySelector('#yes').click()")
     order = next_order(agent)
-    assert (order.method, order.path, order.body) == ("POST", "/switchover", {"leader": "b", "candidate": "d"})
+    assert (order.operation, order.body) == (operations.SWITCHOVER, FailoverRequest("b", "d"))
     order.reply(Reply(200, 'Successfully switched over to "d"'))
     page.wait_for(DIALOG, lambda text: 'Successfully switched over to "d".' in text)
 

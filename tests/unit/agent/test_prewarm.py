@@ -11,6 +11,7 @@ from pgctl.postgresql.operations import prewarm
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult
+from pgctl.rest.operations import Prewarm
 from tests.unit.agent.snapshots import cluster
 from tests.unit.agent.test_api_commands import order, refusal
 
@@ -98,7 +99,7 @@ def test_nothing_is_listed_in_vain(leader, arguments):
 
 def test_a_request_has_its_own_timeout():
     command = order("POST", "/prewarm", {"timeout": 2.5, "regions": [REGION]})
-    assert (command.body, command.timeout) == ({"regions": [REGION]}, 2.5)
+    assert (command.body, command.limit.seconds) == (Prewarm(2.5, [REGION]), 2.5)
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,8 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from pgctl import features
 from pgctl.agent.api.dcs_reader import DcsReader
 from pgctl.agent.api.server import RestServer
-from pgctl.agent.api.validation.table import ROUTES
 from pgctl.cli.program import cli
 from pgctl.config import load
 from pgctl.config.sections import Credentials
@@ -24,15 +22,13 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest.client import ApiCall, MemberClient
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
+from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import rest_services
 from tests.unit.agent.site import LOCAL
 
 pytestmark = pytest.mark.needs("openssl")
 
-ALL_ROUTES = {
-    **ROUTES,
-    **{key: route for each in features.load("agent.extension", "EXTENSION") for key, route in each.routes.items()},
-}
+ALL_ROUTES = {(each.operation.method, each.operation.path) for each in HANDLERS}
 
 
 class Site:
@@ -45,7 +41,7 @@ class Site:
         for name in "abc":
             services = self.services[name] = rest_services(replace(snapshots.host(), name=name))
             services.store = ClusterStore(prod.open("prod"), "prod")
-            server = RestServer(replace(LOCAL, certfile=cert, keyfile=key, **accounts), services, routes=ALL_ROUTES)
+            server = RestServer(replace(LOCAL, certfile=cert, keyfile=key, **accounts), services, handlers=HANDLERS)
             server.start()
             stack.callback(services.wakeup.close)
             stack.callback(server.stop)
@@ -106,7 +102,7 @@ def test_neither_the_file_nor_what_it_reads_has_a_secret(site) -> None:
 def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) -> None:
     reader, operator = site.issue("bob"), site.issue("alice", "--operate")
     everyday = {"/switchover", "/failover", "/restart", "/reload", "/pause", "/reinitialize", "/reinitialize-check"}
-    for method, path in ALL_ROUTES.keys() - {("POST", "/join")}:  # it has its own token
+    for method, path in ALL_ROUTES - {("POST", "/join")}:  # it has its own token
         assert site.ask(reader, method, path).status == 403, path
         assert site.ask(operator, "GET", f"/permission{path}").status == (200 if path in everyday else 403), path
         assert path in everyday or site.ask(operator, method, path).status == 403, path

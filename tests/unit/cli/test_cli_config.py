@@ -9,7 +9,6 @@ import yaml
 from pgctl.cli.commands.control import edit_config
 from pgctl.model.member import RejectedParameter
 from pgctl.primitives.errors import ConfigError
-from pgctl.rest import schema
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 
 STORED = {"ttl": 30, "loop_wait": 10, "retry_timeout": 10}
@@ -207,7 +206,7 @@ def test_the_settings_in_force_show_what_members_override(prod: FakeCluster) -> 
 def test_what_a_server_cannot_take_is_refused_unless_forced(prod: FakeCluster) -> None:
     wrong = RejectedParameter("work_men", "8MB", "unknown")
     for name, rejected in {"a": [], "b": [wrong]}.items():
-        prod.agent(name).answers["POST", "/config"] = (200, schema.write_rejected(rejected))
+        prod.agent(name).answers["POST", "/config"] = (200, {"rejected": [each._asdict() for each in rejected]})
     refused = prod.run("edit-config", "-p", "work_men=8MB")
     assert refused.exit_code == 1 and 'work_men = "8MB": unknown (on b)' in refused.stderr
     assert prod.get("config") == STORED
@@ -245,7 +244,7 @@ def test_of_a_repeated_key_the_last_one_is_stored_with_a_warning(prod: FakeClust
 )
 def test_the_members_say_whether_the_change_needs_a_restart(prod: FakeCluster, answers, said) -> None:
     for name, answer in zip("abc", answers, strict=True):
-        prod.agent(name).answers["POST", "/config"] = (200, schema.write_rejected(()) | schema.write_needs_restart(answer))
+        prod.agent(name).answers["POST", "/config"] = (200, {"rejected": [], "needs_restart": answer})
     assert prod.run("edit-config", "-p", "x=1", "-qy").stdout.startswith(f"Stored. {said}")
     removed = json.loads(prod.run("edit-config", "-p", "x=null", "-y", "-f", "json").stdout)
     assert removed["needs_restart"] == {name: answer for name, answer in zip("abc", answers, strict=True) if answer != []}

@@ -309,7 +309,7 @@ def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) 
     assert result.exit_code == 0, result.stderr
     assert "12 MB of 24 MB" in result.stdout
     assert result.stdout.endswith("b is reinitialized and streams.\n")
-    assert agent.changes()[1:] == [("POST", "/reinitialize", {"force": True, "from_leader": False, "keep_data": True})]
+    assert agent.changes()[1:] == [("POST", "/reinitialize", {"force": True, "keep_data": True})]
 
 
 def hand_over(cluster: FakeCluster, refused_s: object = 0.4) -> Callable[[Mapping[str, object]], Reply]:

@@ -32,7 +32,7 @@ def test_only_a_member_of_which_the_operator_was_told_may_delete_first(prod: Fak
     for answer in ((200, {"data_go_first": None}), (503, "no answer in time")):
         prod.agent("c").answers["POST", "/reinitialize-check"] = answer
         assert "b will be stopped, and its data will be deleted BEFORE" in prod.run("reinit", "b", "c", "--force").output
-        assert [requests(prod, name)[-1]["keep_data"] for name in "bc"] == [False, True]
+        assert [requests(prod, name)[-1].get("keep_data", False) for name in "bc"] == [False, True]
 
 
 def test_a_clone_that_cannot_fit_is_not_requested(prod: FakeCluster) -> None:

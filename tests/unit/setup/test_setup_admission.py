@@ -11,13 +11,12 @@ from pgctl.config.layout import Layout
 from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import join_tokens
-from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall
 from pgctl.rest import certificates
-from pgctl.setup import admission, ca, configuration, host, renewal
+from pgctl.setup import admission, ca, configuration, host, operations, renewal
 from pgctl.setup.admission import Admission
 from pgctl.setup.steps import File
 from tests.inproc import InprocStore, SharedStore
@@ -55,7 +54,9 @@ class FirstHost:
         layout = Layout(f"{self.other.directory}-{name}")
         host.Worker(layout).run([ca.request_certificate(layout, name)])
         body = {"secret": secret, "name": name, "address": "192.0.2.2", "time": self.clock.wall()}
-        return self.admission.admit({**body, "certificate": host.text_of(layout.request), **more}, self.own)
+        return self.admission.admit(
+            admission.read_request({**body, "certificate": host.text_of(layout.request), **more}), self.own
+        )
 
 
 @pytest.fixture
@@ -75,7 +76,7 @@ def test_a_token_names_the_ca_and_brings_all_that_a_member_needs(first, tmp_path
     assert answer.authority_key == host.text_of(first.layout.ca_key)
     assert "password: secret" in answer.configuration
     assert configuration.store_hosts(host.text_of(first.layout.configuration)) == ("192.0.2.1:2379", "192.0.2.2:2379")
-    assert admission.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
+    assert operations.JOIN.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
 
 
 def test_a_witness_gets_no_key_of_the_ca_and_no_password(first):
@@ -84,7 +85,7 @@ def test_a_witness_gets_no_key_of_the_ca_and_no_password(first):
     document = configuration.section(answer.configuration, "etcd3")
     assert document["hosts"] == ["192.0.2.1:2379"] and document["cert"] == first.layout.certificate
     assert configuration.names(answer.configuration) == ("prod", "db2")
-    assert admission.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
+    assert operations.JOIN.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
 
 
 def test_it_counts_once_but_its_host_may_ask_again(first):
@@ -201,10 +202,10 @@ def test_a_dry_run_tells_what_a_host_needs_and_no_secret_and_leaves_the_token(fi
     settings = {"postgresql": {"parameters": parameters}, "proxy": {"hosts": {"db1": "192.0.2.1"}, "pooler": True}}
     first.store.write_config(settings, expect=None, budget=Seconds(5))
     etcd = (EtcdStatus("db1", "", version="3.5.16"),)
-    needs = admission.read_needs(json_values.dump(first.admission.tell_needs({"secret": SECRET}, first.own, lambda: etcd)))
+    needs = admission.read_needs(first.admission.tell_needs(admission.Inquiry(SECRET), first.own, lambda: etcd))
     assert (needs.data_dir, needs.bin_dir, needs.etcd, needs.etcd_members) == (MEMBER.data_dir, MEMBER.bin_dir, True, etcd)
     assert needs.parameters == {"shared_buffers": "8GB"} and needs.proxy.pooler
     first.ask()
     for secret, why in ((SECRET, "valid only once"), ("6" * 32, "not known")):
         with pytest.raises(RequestRefused, match=why):
-            first.admission.tell_needs({"secret": secret}, first.own, lambda: etcd)
+            first.admission.tell_needs(admission.Inquiry(secret), first.own, lambda: etcd)

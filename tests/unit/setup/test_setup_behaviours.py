@@ -8,7 +8,6 @@ import pytest
 from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.config.layout import Layout
 from pgctl.model import settings
-from pgctl.rest import schema
 from pgctl.setup.cli import proxy_host, proxy_members
 from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.programs import HAPROXY, KEEPALIVED, PGBOUNCER
@@ -73,6 +72,6 @@ def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_
 @pytest.mark.parametrize(("answer", "warns"), [({"applied": True}, True), (Standing(applied=True)._asdict(), False)])
 def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context, answer, warns, capsys):
     prod, context = prod_and_context
-    prod.agent("a").answers["POST", schema.PROXY_CHECK] = (200, answer)
+    prod.agent("a").answers["POST", "/proxy-check"] = (200, answer)
     proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
     assert ("may treat clients differently" in capsys.readouterr().err) is warns

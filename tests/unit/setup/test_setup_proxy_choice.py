@@ -10,7 +10,6 @@ from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, UsageError
-from pgctl.rest import schema
 from pgctl.setup.agent import proxies as agent
 from pgctl.setup.cli import proxies, proxy_members
 from pgctl.setup.proxy import standing
@@ -56,7 +55,7 @@ def check(tmp_path):
     def run(**answers):
         for name in "abc":
             answer = answers.get(name, Standing())
-            prod.agent(name).answers["POST", schema.PROXY_CHECK] = (
+            prod.agent(name).answers["POST", "/proxy-check"] = (
                 (200, answer._asdict()) if isinstance(answer, Standing) else answer
             )
         return [each.name for each in proxy_members.check(context, context.read_cluster(journal=False), ALL, "a")]

@@ -10,7 +10,7 @@ from pgctl.config import build
 from pgctl.config.reader import Reader
 from pgctl.primitives.errors import RequestRefused
 from pgctl.setup import host, yaml_edit
-from pgctl.setup.agent import rotation
+from tests.unit.agent import all_handlers
 from tests.unit.setup.test_setup_admission import FirstHost
 
 NEW = {"role postgres": "a", "role replicator": "b", "api pgctl": "c", "api reader": "d"}
@@ -28,7 +28,8 @@ class Agent:
         self.running = build.configuration(reader, source=path, run_dir=lambda named, _: named, home="")
 
     def ask(self, step, **more):
-        return rotation.answer(self, SimpleNamespace(body={"secret": "passwords", "step": step, **more}))
+        handler, request = all_handlers.read("POST", "/rotate", {"secret": "passwords", "step": step, **more})
+        return handler.operation.write_answer(handler.beside_loop(self, SimpleNamespace(body=request)))
 
     @property
     def passwords(self):

@@ -1,1 +1,1 @@
-"""This package lists the commands of the REST API, and checks each request before it is queued for the loop."""
+"""This package reads and checks each request of the REST API before it is queued for the loop."""

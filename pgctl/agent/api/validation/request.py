@@ -1,97 +1,64 @@
-"""A request to change something, and the helpers that its checks share. Pure."""
+"""Finds the operation that a request means, reads its body, and has it checked. Pure."""
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pgctl.agent.api import status as api_status
-from pgctl.agent.api.access import Level
-from pgctl.agent.shared.command_queue import Reply
-from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.agent.shared.command_queue import Refused, Reply
+from pgctl.agent.shared.handlers import ChangeRequest, Handler, Handlers, TimeLimit
 from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values
-from pgctl.primitives.units import Instant, Seconds, Wall, parse_bool, show_seconds
+from pgctl.primitives.errors import RequestRefused
+from pgctl.primitives.units import show_seconds
+from pgctl.rest import bodies
+from pgctl.rest.operation import NO_BODY, Operation
 
 
-@dataclass(frozen=True, slots=True)
-class ChangeRequest:
-    """A request to change something, and the moment to judge it at. `body` None: none was sent, nor its length."""
+class AcceptedCommand(NamedTuple):
+    """A command for the queue."""
 
-    method: str
-    path: str
-    body: bytes | None
-    snapshot: AgentSnapshot
-    now: Instant
-    wall: Wall
+    operation: Operation[Any, Any]
+    body: Any
+    limit: TimeLimit
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptedCommand:
-    """A command for the queue. The client waits `timeout` seconds at most, and is then answered `timeout_reply`."""
+def judge(handlers: Handlers, change: ChangeRequest[bytes | None]) -> Reply | AcceptedCommand | Ping:
+    """Returns an immediate reply, a command for the queue, or a leader's request for a promise.
 
-    body: Mapping[str, object] | None
-    timeout: Seconds
-    timeout_reply: Reply
-
-
-class Route(NamedTuple):
-    """The level that the sender needs, the check before the command is queued, and the method of `CommandExecutor` or
-    the feature's command that carries it out. `act` is empty if the check itself replies.
+    `handlers` are those of the request's method and path. Its body is None if none was sent, nor a length.
     """
-
-    right: Level
-    check: Callable[[ChangeRequest], Reply | AcceptedCommand | Ping]
-    act: str = ""
-
-
-Routes = Mapping[tuple[str, str], Route]
-"""By method and path."""
-
-
-class Refused(Exception):
-    """Carries the reply; raised by the small checks below."""
-
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
-        self.reply = Reply(status, text)
+    try:
+        handler, body = read(handlers, change.body)
+        outcome = handler.check(change._replace(body=body)) if handler.check else None
+    except Refused as refused:
+        return Reply(411, "Length Required") if change.body is None and refused.reply.status == 400 else refused.reply
+    except RequestRefused as error:
+        return Reply(403, error.with_hint)
+    if isinstance(outcome, Reply | Ping):
+        return outcome
+    usual = TimeLimit(handler.operation.within or change.snapshot.view.settings.ttl)  # no cycle takes a whole TTL
+    return AcceptedCommand(handler.operation, body, outcome or usual)
 
 
-def accepted(
-    change: ChangeRequest, body: Mapping[str, object] | None, limit: float | None = None, text: str = ""
-) -> AcceptedCommand:
-    """Accepts the command. By default the client waits one TTL for the reply: no cycle takes that long."""
-    seconds = change.snapshot.view.settings.ttl if limit is None else limit
-    message = text or f"no answer within {seconds:.0f} seconds; the request may still be carried out"
-    return AcceptedCommand(body, Seconds(seconds), Reply(503, message))
-
-
-def body_of(change: ChangeRequest, *, required: bool) -> Mapping[str, object]:
-    """The body as a JSON object. An empty one will do unless `required`. Raises Refused: 411, 400."""
-    if required and change.body is None:
-        raise Refused(411, "Length Required")
-    text = (change.body or b"").decode(errors="replace").strip()
-    if not text and not required:
-        return {}
-    body = json_values.mapping(json_values.load(text))
+def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], Any]:
+    """Returns the first handler whose verb the body has, and the request. Raises Refused."""
+    if handlers[0].operation.request is NO_BODY and not handlers[0].operation.verb:
+        return handlers[0], None
+    body = json_values.mapping(json_values.load((content or b"").decode(errors="replace").strip() or "{}"))
     if body is None:
         raise Refused(400, "the body is not a JSON object")
-    if required and not body:
-        raise Refused(400, "the body is an empty object")
-    return body
+    try:
+        for handler in handlers:
+            operation = handler.operation
+            if operation.is_meant_by(body):
+                return handler, None if operation.request is NO_BODY else bodies.read(operation.request, body)
+        name = next(iter(handlers[0].operation.verb))
+        raise ValueError(f"{name} should be one of {', '.join(str(each.operation.verb[name]) for each in handlers)}")
+    except ValueError as error:
+        raise Refused(400, str(error)) from error
 
 
-def flag(body: Mapping[str, object], name: str) -> bool:
-    value = body.get(name)
-    if value is None:
-        return False
-    parsed = parse_bool(value)
-    if parsed is None:
-        raise Refused(400, f"{name} should be true or false")
-    return parsed
-
-
-def cluster_of(change: ChangeRequest) -> Cluster:
+def cluster_of(change: ChangeRequest[Any]) -> Cluster:
     """The cluster as last read from the DCS. Raises Refused when that reading failed or is too old."""
     cluster = api_status.known_cluster(change.snapshot, change.now)
     if cluster is None:

@@ -11,7 +11,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, UsageError
-from pgctl.rest import schema
+from pgctl.rest import operations
 
 
 @options.command("flush")
@@ -56,7 +56,7 @@ def _cancel_restarts(context: CommandContext, members: tuple[Member, ...], force
     if not force:
         prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
     context.sent_requests.append("cancelling of scheduled restarts")
-    return (*others, *map(_accept_missing, member_operations.send(context, scheduled, "DELETE", schema.RESTART)))
+    return (*others, *map(_accept_missing, member_operations.send(context, scheduled, operations.CANCEL_RESTART, None)))
 
 
 def _accept_missing(result: MemberResult) -> MemberResult:
@@ -70,7 +70,7 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     if request is None or not (request.scheduled_at or request.schedule_error):
         return MemberResult(cluster.scope, RequestOutcome.ALREADY, "no switchover is scheduled")
     context.sent_requests.append(f"cancelling of the switchover of {cluster.scope}")
-    answered = member_operations.send_to_any(context, cluster, "DELETE", schema.SWITCHOVER)
+    answered = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
     if answered is not None:
         return _accept_missing(answered)._replace(member=cluster.scope)
     store = context.store(cluster.scope)

@@ -15,8 +15,9 @@ from pgctl.model.member import slot_name
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
 from pgctl.rest.client import CallResult
+from pgctl.rest.operations import Forget
 
 _ASK_WITHIN = 3.0
 _AFTER_LEASE = 10.0
@@ -70,7 +71,7 @@ def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list
     results = []
     for name in names:
         within = cluster.settings.ttl + _ASK_WITHIN
-        answer = member_operations.call(context, leader, "POST", schema.FORGET, {"member": name}, within)
+        answer = member_operations.call(context, leader, operations.FORGET, Forget(name), within)
         results.append(explain_result(name, answer))
     return results
 
@@ -114,7 +115,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
 def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
     """Asks all members for their status, including those to forget."""
     members = [member for member in health.with_silent(cluster) if member.api_url]
-    calls = [member_operations.request(member, "GET", schema.STATUS) for member in members]
+    calls = [member_operations.get(member, schema.STATUS) for member in members]
     return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
 
 

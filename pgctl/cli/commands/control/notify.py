@@ -6,9 +6,8 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
-from pgctl.rest import schema
+from pgctl.rest import operations
 
 _WITHIN = 20.0
 
@@ -33,10 +32,7 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
     if not able:
         raise PgctlError(f"no agent of pgctl answers in {found.scope}", hint="`pgctl doctor` says why.")
     sender = min(able, key=lambda member: member.name)  # as for a real alert
-    request = member_operations.request(sender, "POST", schema.NOTIFY, {})
-    answer = context.client.call(request, budget=context.budget(_WITHIN))
-    if answer.status != 200:
-        raise PgctlError(f"{sender.name} could not send the alert", detail=answer.text)
-    answers = json_values.texts(json_values.fields(json_values.load(answer.text)).get("answers"))
+    failed = f"{sender.name} could not send the alert"
+    answers = context.client.ask(sender, operations.NOTIFY, None, budget=context.budget(_WITHIN), otherwise=failed).answers
     value = {"cluster": found.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
     return context.print_output(formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value))

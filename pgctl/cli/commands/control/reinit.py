@@ -18,7 +18,9 @@ from pgctl.model.member import Member, nothing
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
+from pgctl.rest.client import ApiCall
+from pgctl.rest.operations import Reinitialize
 
 _NO_PLAN = "its agent does not say that it can keep them"
 
@@ -70,7 +72,7 @@ def reinit(
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
     listed = ", ".join(member.name for member in members)
-    body = {"force": force, "from_leader": from_leader} | ({"accept_data_loss": True} if accept_data_loss else {})
+    body = Reinitialize(force, from_leader, accept_data_loss)
     plans = _ask_for_plans(context, members, body)
     refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if dry_run:
@@ -103,30 +105,25 @@ def reinit(
     return context.print_output(member_operations.render([_only_started(result) for result in results]))
 
 
-def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Mapping[str, bool]) -> Plans:
+def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> Plans:
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
     statuses = member_operations.ask_status(context, members)
     alive = [member for member, status in zip(members, statuses, strict=True) if status.body]
     plans = Plans({}, {}, {member.name: _NO_PLAN for member in members})
-    for result in member_operations.send(context, alive, "POST", schema.REINITIALIZE_CHECK, body, clone_plan.ANSWER_WITHIN):
-        answer = json_values.fields(json_values.load(result.body))
-        if "data_go_first" in answer:
+    for result in member_operations.send(context, alive, operations.PLAN_CLONE, body):
+        if plan := result.read(operations.PLAN_CLONE):
             del plans.unknown[result.member]
-        if answer.get("refusal"):
-            plans.refusals[result.member] = str(answer["refusal"])
-        elif answer.get("data_go_first"):
-            plans.data_go_first[result.member] = str(answer["data_go_first"])
+            if plan.refusal:
+                plans.refusals[result.member] = plan.refusal
+            elif plan.data_go_first:
+                plans.data_go_first[result.member] = plan.data_go_first
     return plans
 
 
-def _request(context: CommandContext, members: Sequence[Member], body: dict[str, bool], plans: Plans) -> list[MemberResult]:
+def _request(context: CommandContext, members: Sequence[Member], body: Reinitialize, plans: Plans) -> list[MemberResult]:
     """Sends the requests. A member may delete its data first only if it has planned that, and the operator was told."""
-    calls = [
-        member_operations.request(
-            member, "POST", schema.REINITIALIZE, body | {"keep_data": member.name not in plans.data_go_first}
-        )
-        for member in members
-    ]
+    requests = {each.name: body._replace(keep_data=each.name not in plans.data_go_first) for each in members}
+    calls = [ApiCall.of(each.name, each.api_url, operations.REINITIALIZE, requests[each.name]) for each in members]
     answers = context.client.call_all(calls, budget=context.budget(35.0))
     return [explain_result(member_operations.read_answer(answer)) for answer in answers]
 

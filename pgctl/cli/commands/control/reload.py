@@ -7,7 +7,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.primitives.errors import ExitCode
-from pgctl.rest import schema
+from pgctl.rest import operations
 
 
 @options.command("reload")
@@ -25,7 +25,7 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
     if not force:
         forecast.confirm(context, cluster, f"Reload {listed}?")
     context.sent_requests.append(f"reload of {listed}")
-    results = tuple(map(explain_result, member_operations.send(context, members, "POST", schema.RELOAD)))
+    results = tuple(map(explain_result, member_operations.send(context, members, operations.RELOAD, None)))
     return context.print_output(member_operations.render(results))
 
 

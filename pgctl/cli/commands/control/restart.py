@@ -25,7 +25,8 @@ from pgctl.model.forecast import Forecast, cautions, of_restart
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Instant, Seconds, parse_duration, parse_seconds
-from pgctl.rest import schema
+from pgctl.rest import operations, schema
+from pgctl.rest.operations import Restart
 
 _ASK_AGAIN = Seconds(0.3)
 """Time until a member that has just accepted another request reports in the DCS that it restarts."""
@@ -261,11 +262,11 @@ def _schedule(
     """Schedules the restart of one member. With `in_turn` its agent waits for the members that go before it."""
     assert options.scheduled_at is not None
     if options.force and member.scheduled_restart:
-        member_operations.call(context, member, "DELETE", schema.RESTART)
+        member_operations.call(context, member, operations.CANCEL_RESTART, None)
     body = request_body(options)
     if in_turn:
         result = explain_result(
-            member_operations.restart(context, scope, member, body | {"in_turn": True}, timeout), options
+            member_operations.restart(context, scope, member, body._replace(in_turn=True), timeout), options
         )
         if result.status != 400:  # which is the answer to an unknown field
             sentence = (
@@ -359,14 +360,13 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))
 
 
-def request_body(options: RestartOptions) -> dict[str, object]:
-    fields = {
-        "restart_pending": True if options.pending and not options.insist else None,
-        "postgres_version": options.version,
-        "schedule": options.scheduled_at.isoformat() if options.scheduled_at else None,
-        "timeout": options.timeout and _for_agent(options.timeout),
-    }
-    return {name: value for name, value in fields.items() if value is not None}
+def request_body(options: RestartOptions) -> Restart:
+    return Restart(
+        restart_pending=options.pending and not options.insist,
+        postgres_version=options.version,
+        schedule=options.scheduled_at.isoformat() if options.scheduled_at else None,
+        timeout=options.timeout and _for_agent(options.timeout),
+    )
 
 
 def _for_agent(duration: str) -> str | float:

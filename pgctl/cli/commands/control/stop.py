@@ -16,10 +16,10 @@ from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused
-from pgctl.rest import schema
+from pgctl.rest import operations
+from pgctl.rest.operation import DryRun
+from pgctl.rest.operations import Restart
 
-_STOP_WITHIN = 310.0
-"""Seconds. The agent answers after 300."""
 _STREAM_WITHIN = 60.0
 
 
@@ -43,7 +43,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     found = _set_pause(context, found, True)
     results: list[MemberResult] = []
     for group in _in_turn(found):
-        results += member_operations.send(context, group, "POST", schema.STOP, {}, _STOP_WITHIN)
+        results += member_operations.send(context, group, operations.STOP, DryRun(False))
         if member_operations.exit_code(results) is not ExitCode.DONE:
             context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
             break
@@ -68,7 +68,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     for group in _in_turn(found) if found.settings.pause else ():
         down = [member for member in group if member.state != State.RUNNING]
         within = member_operations.longest_restart(found.settings, found.settings.primary_start_timeout)
-        results += [_started(each) for each in member_operations.send(context, down, "POST", schema.RESTART, {}, within)]
+        results += [_started(each) for each in member_operations.send(context, down, operations.RESTART, Restart(), within)]
     if found.settings.pause:
         _await_leader(context, found, results)
         _set_pause(context, context.read_cluster(found.scope), False)
@@ -92,13 +92,13 @@ def _check(context: CommandContext, cluster: Cluster) -> None:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
     if unready := forecast.unready(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
-    answers = member_operations.send(context, cluster.members, "POST", schema.STOP, {"dry_run": True})
+    answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(True), timeout=10.0)
     if refused := [each for each in answers if each.outcome not in SUCCESSFUL]:
         hint = "Members that run Patroni or an earlier pgctl cannot: use `pgctl pause`, and then pg_ctl on each host."
         raise RequestRefused(
             "nothing was stopped",
             detail=" ".join(map(member_operations.describe, refused)),
-            hint=hint if any(each.status in (404, 501) for each in refused) else "",
+            hint=hint if any(each.is_unsupported for each in refused) else "",
         )
 
 

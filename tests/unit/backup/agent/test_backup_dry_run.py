@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from pgctl.backup import operations
 from pgctl.backup.agent import dry_run
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql.instance import Instance
@@ -39,10 +40,14 @@ def test_progress_then_the_error_and_no_work_for_a_client_that_is_gone(services,
     monkeypatch.setattr(dry_run.base_backup, "prepare", prepare)
     dry_run.poll(services, "one", None)
     assert begun.wait(PATIENCE)
-    assert dry_run.poll(services, "one", None) == {"progress": "segment 7"}
+    assert operations.CHECK_ARCHIVE.write_answer(dry_run.poll(services, "one", None)) == {"progress": "segment 7"}
     assert len(seen) == 1 and not seen[0].cancelled()
     may_end.set()
     monkeypatch.setattr(dry_run, "_ANSWER_WITHIN", PATIENCE)
-    assert dry_run.poll(services, "one", None) == {"error": "a hole", "detail": "", "hint": "Take a backup."}
+    assert operations.CHECK_ARCHIVE.write_answer(dry_run.poll(services, "one", None)) == {
+        "error": "a hole",
+        "detail": "",
+        "hint": "Take a backup.",
+    }
     services.clock.sleep(60)
     assert seen[0].cancelled()

@@ -2,12 +2,11 @@
 
 import json
 
+from pgctl.backup import operations
 from pgctl.backup.agent import listing
-from pgctl.backup.agent.extension import EXTENSION
-from pgctl.backup.rules.catalog import Backup, BackupList, read_backups, write_backups
+from pgctl.backup.rules.catalog import Backup, BackupList, write_backups
 from pgctl.model.lsn import Lsn
 from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.rest import schema
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
 from tests.unit.agent.snapshots import cluster, primary, snapshot, standby
 from tests.unit.agent.test_long_commands import Asked
@@ -17,10 +16,11 @@ BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 4
 
 def test_the_list_is_read_back_as_it_was(monkeypatch):
     monkeypatch.setattr(listing, "read", lambda server, cancelled: BACKUPS)
-    assert read_backups(Asked(EXTENSION.long_commands).reply(schema.BACKUPS).body) == BACKUPS
+    read = operations.LIST_BACKUPS.read_answer
+    assert read(Asked().reply("/backups").body) == BACKUPS
     targeted = BACKUPS._replace(line=TimelineHistory(3, (Switch(1, Lsn(77), "after LSN 0/4D"),)))
-    assert read_backups(json.dumps(write_backups(targeted))) == targeted
-    assert read_backups("OK") is read_backups('{"backups": []}') is read_backups('{"a": 1}') is None
+    assert read(json.dumps(write_backups(targeted))) == targeted
+    assert read("OK") is read('{"backups": []}') is read('{"a": 1}') is None
 
 
 def test_only_a_leader_polls_for_its_last_backup(monkeypatch):

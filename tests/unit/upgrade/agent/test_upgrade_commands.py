@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,9 +15,12 @@ from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
 from pgctl.model.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.rules.jobs import HandOverUpgrade
 from tests.unit.agent.test_execute import CommandClient, view
+from tests.unit.agent.test_long_commands import Asked
 
 
 @pytest.fixture
@@ -61,11 +65,6 @@ def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the
     assert "does not follow: it broke" in refusal(kept._replace(fault="it broke"), {"way": "back"})
     assert "no member keeps" in refusal(following._replace(back_step=Step.GIVEN_UP), {"way": "back"})
     assert "`pgctl upgrade --finish` ends that" in refusal(following, {"to": 18, "way": "live"})
-    assert "does not follow" in refusal(kept, {"way": "back", "dry_run": True}) and not client.long_commands
-    answer, stored = order("POST", following, {"way": "back", "dry_run": True})
-    (asked,) = client.long_commands
-    assert answer is None and stored == following and (asked.body or {})["former"] == Upstream("b", "10.0.0.2", 5432, None)
-    client.long_commands.clear()
     answer, stored = order("POST", following, {"way": "back"})
     assert answer is not None and answer.status == 202 and stored == following.turned(Step.FOLLOWING)
     answer, stored = order("DELETE", following)
@@ -122,3 +121,23 @@ def test_a_fallback_is_forced_only_while_nobody_else_takes_over(client: CommandC
         assert answer.status == 409 and words in answer.body and stored == lost
     stored = answer_to(client, lost, force, waited)[1]
     assert (stored.to, stored.first, stored.new, stored.fallback) == (15, "a", "1", FORCED) and stored.unclaimed
+
+
+def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(client: CommandClient, monkeypatch) -> None:
+    def check(former, until):
+        assert former == Upstream("b", "10.0.0.2", 5432, None)
+        if errors:
+            raise errors.pop()
+
+    errors = [ServerError("the schema has changed")]
+    monkeypatch.setattr(on_server, "live_upgrade", lambda server: SimpleNamespace(check_rollback=check))
+    asked = Asked(store=client.executor.store)
+    asked.services.published_state.last_view = view()
+    client.write("leader", "a")
+    client.write("members/b", '{"state":"running","conn_url":"postgres://10.0.0.2:5432/postgres"}')
+    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", first="a", former=15, back="b")
+    following = kept._replace(back_step=Step.FOLLOWING)
+    for plan, status in ((kept, 409), (following, 503), (following, 200)):
+        client.write("upgrade", write_upgrade(plan))
+        assert asked.reply("/upgrade", {"way": "back", "dry_run": True}).status == status
+        assert read_upgrade(client.shared_store.rows["upgrade"].value) == plan

@@ -5,12 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.model.member import RejectedParameter
-from pgctl.model.server_config import Upstream
-from pgctl.primitives.errors import ServerError
-from pgctl.rest import schema
+from pgctl.primitives.errors import Failure
+from pgctl.upgrade import operations
 from pgctl.upgrade.agent import jobs, on_server
-from pgctl.upgrade.agent.extension import EXTENSION
-from pgctl.upgrade.host_report import HostReport, read_host_report
+from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
 from tests.unit.agent.fakes import FakeServer
 from tests.unit.agent.test_jobs import JobRunner
@@ -18,7 +16,7 @@ from tests.unit.agent.test_long_commands import Asked
 
 REPORT = HostReport(
     "/pg/17/bin", 170005, ("/pg/17/bin",), 7, True, {"hstore": "1.8"}, (RejectedParameter("x", "", "unknown"),), "",
-    "", ("/data.pg15-20261218T140500",), "a volume", 42, ("shop",),
+    Failure("no socket", hint="Make one."), ("/data.pg15-20261218T140500",), "a volume", 42, ("shop",),
 )  # fmt: skip
 
 
@@ -50,21 +48,11 @@ def test_each_job_is_made_of_the_servers_methods(monkeypatch, job, calls):
 
 def test_the_report_is_read_back_as_it_was(monkeypatch):
     monkeypatch.setattr(on_server, "report", lambda server, major, *_: REPORT if major == 17 else None)
-    assert read_host_report(Asked(EXTENSION.long_commands).reply(schema.UPGRADE_CHECK, {"to": 17}).body) == REPORT
-    assert read_host_report("OK") is read_host_report('{"backups": []}') is read_host_report('{"a": 1}') is None
-
-
-def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(monkeypatch):
-    def check(former, until):
-        if former.name == "c":
-            raise ServerError("the schema has changed")
-
-    monkeypatch.setattr(on_server, "live_upgrade", lambda server: SimpleNamespace(check_rollback=check))
-    asked = Asked(EXTENSION.long_commands)
-    answers = [asked.reply(schema.UPGRADE, {"former": Upstream(name, "", 0)}) for name in "bc"]
-    assert [answer.status for answer in answers] == [200, 503]
+    read = operations.CHECK_HOST.read_answer
+    assert read(Asked().reply("/upgrade-check", {"to": 17}).body) == REPORT
+    assert read("OK") is read('{"backups": []}') is read('{"a": 1}') is None
 
 
 def test_what_an_upgrade_left_is_removed(monkeypatch):
     monkeypatch.setattr(on_server, "data_upgrade", lambda server: SimpleNamespace(remove_former=lambda: ["/data.pg15"]))
-    assert Asked(EXTENSION.long_commands).reply(schema.UPGRADE, method="DELETE").body == "removed /data.pg15"
+    assert Asked().reply("/upgrade", method="DELETE").body == "removed /data.pg15"

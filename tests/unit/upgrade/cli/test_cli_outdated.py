@@ -10,7 +10,6 @@ import pytest
 
 import pgctl
 from pgctl.agent.system import updates
-from pgctl.rest import schema
 from pgctl.upgrade.agent import own_restart
 from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
@@ -31,13 +30,13 @@ def updated(cluster: FakeCluster, *names: str, problem: str = "") -> list[str]:
 
         def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
             running = "1.1.0" if name in done else "1.0.0"
-            if not body["dry_run"]:
+            if not body.get("dry_run"):
                 done.append(name)
                 reports(cluster, name, version="1.1.0", installed="1.1.0")
             return 200, AgentRelease(running, "1.1.0", problem)._asdict()
 
         reports(cluster, name, version="1.0.0", installed="1.1.0")
-        cluster.agent(name).answers["POST", schema.RESTART_AGENT] = answer
+        cluster.agent(name).answers["POST", "/restart-agent"] = answer
     return done
 
 

@@ -14,11 +14,13 @@ from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName, RejectedParameter
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.etcd_status import EtcdHost
-from pgctl.rest import schema
+from pgctl.primitives.errors import Failure
+from pgctl.upgrade import operations
 from pgctl.upgrade.cli import checks, command, databases, major, major_run
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
 from pgctl.upgrade.objects import Way
+from pgctl.upgrade.operations import Upgrade
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
 
 GB = 1024**3
@@ -161,7 +163,13 @@ def test_nothing_is_in_the_way() -> None:
         ),
         (b(refused=("TABLE t in shop: no",)), "definition", "error", Way.BOTH, "or drop it"),
         (b(marked=("shop",)), "row-type-mark", "error", Way.IN_PLACE, "later minor version of PostgreSQL 17"),
-        (b(pg_upgrade=None, not_run="no socket  hint: Make one."), "pg-upgrade-not-run", "warning", Way.BOTH, "Make one."),
+        (
+            b(pg_upgrade=None, not_run=Failure("no socket", hint="Make one.")),
+            "pg-upgrade-not-run",
+            "warning",
+            Way.BOTH,
+            "Make one.",
+        ),
     ],
 )
 def test_an_obstacle_has_its_way_and_its_remedy(
@@ -346,13 +354,13 @@ def etcd_installed(cluster: FakeCluster, leader: str, *, cured: bool = True, **p
     for name in ("a", "b", "c"):
 
         def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
-            if not body["dry_run"]:
+            if not body.get("dry_run"):
                 done.append(name)
             running = "3.5.16" if name in done and cured else "3.4.23"
             older = tuple({"a", "b", "c", "w"} - set(done))
             return 200, EtcdHost("3.5.16", running, name == leader, problem.get(name, ""), older)._asdict()
 
-        cluster.agent(name).answers["POST", schema.RESTART_ETCD] = answer
+        cluster.agent(name).answers["POST", "/restart-etcd"] = answer
     return done
 
 
@@ -540,7 +548,7 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
     asked = []
     accepted = members.MemberResult("a", members.RequestOutcome.DONE)
     monkeypatch.setattr(major_run, "_ask", lambda *request: asked.append(context.time) or accepted)
-    major_run.request(context, state(leader, back), {"to": 17, "first": "b"})
+    major_run.request(context, state(leader, back), operations.UPGRADE, Upgrade(17, first="b"))
     assert asked == [waited]
 
 

@@ -30,7 +30,7 @@ def patches(prod):
 
     installed(prod)
     for name in "abc":
-        prod.agent(name).answers |= {("PATCH", schema.CONFIG): patch, ("POST", schema.PROXY_CHECK): standing}
+        prod.agent(name).answers |= {("PATCH", schema.CONFIG): patch, ("POST", "/proxy-check"): standing}
     return received
 
 
@@ -65,8 +65,8 @@ def test_a_failed_restart_leaves_the_proxies_alone(prod, patches):
 @pytest.mark.usefixtures("patches")
 def test_a_host_that_has_not_followed_is_named(prod, monkeypatch):
     monkeypatch.setattr(proxy_members, "_FOLLOW_WITHIN", 0.1)
-    prod.agent("b").answers["POST", schema.PROXY_CHECK] = (200, {"applied": True})
-    prod.agent("c").answers["POST", schema.PROXY_CHECK] = (200, Standing(applied=True)._asdict())
+    prod.agent("b").answers["POST", "/proxy-check"] = (200, {"applied": True})
+    prod.agent("c").answers["POST", "/proxy-check"] = (200, Standing(applied=True)._asdict())
     result = prod.run("upgrade", "--force")
     assert result.exit_code == 1 and "but c did not follow" in result.stderr and "b does not say" in result.stderr
 

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.doctor import checks
-from pgctl.rest import schema
 from pgctl.upgrade.host_report import HostReport, write_host_report
 from tests.unit.cli import recorded
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
@@ -17,7 +16,7 @@ FILES = sorted(Path(__file__).with_name("sessions").glob("*.txt"))
 def test_session(path: Path, prod: FakeCluster, request: pytest.FixtureRequest) -> None:
     host = write_host_report(HostReport("/usr/lib/postgresql/17/bin", 170005, ("/usr/lib/postgresql/17/bin",)))
     for agent in prod.agents.values():
-        agent.answers["POST", schema.UPGRADE_CHECK] = (200, host)
+        agent.answers["POST", "/upgrade-check"] = (200, host)
     recorded.check(path, prod, request)
 
 

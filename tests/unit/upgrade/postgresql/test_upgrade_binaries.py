@@ -141,7 +141,7 @@ def test_pg_upgrade_gets_an_empty_server_like_the_old_one(instance: Instance, tm
     until = Instant(instance.clock.now() + 10)
     found = trial.objections(HostReport(), instance, new, 17, "pgaudit", Session(), until)
     said = found.pg_upgrade or ""
-    assert "too many tables" in found.not_run
+    assert "too many tables" in str(found.not_run)
     assert f"--old-datadir={instance.data_dir} " in said and "--old-port=5433" in said and "--check" in said
     assert "--wal-segsize=16 --data-checksums" in said and "--username=postgres" in said
     assert "shared_preload_libraries = 'pgaudit'" in said and "wal_level = 'logical'" in said

@@ -1,0 +1,38 @@
+"""The agent's handlers for the operations of the core."""
+
+from collections.abc import Callable
+
+from pgctl.agent.api.routes import UNSUPPORTED
+from pgctl.agent.api.validation import checks
+from pgctl.agent.commands.execute import CommandExecutor
+from pgctl.agent.shared.command_queue import Reply
+from pgctl.agent.shared.handlers import Handler, Handlers
+from pgctl.agent.workers import prewarm, reinit_check, stop_server
+from pgctl.rest import operations
+from pgctl.rest.operations import Notified
+
+
+def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
+    return (
+        Handler(operations.PATCH_SETTINGS, in_loop=CommandExecutor.change_settings),
+        Handler(operations.REPLACE_SETTINGS, in_loop=CommandExecutor.change_settings),
+        Handler(operations.CHECK_SETTINGS, in_loop=CommandExecutor.check_settings),
+        Handler(operations.PAUSE, in_loop=CommandExecutor.pause),
+        Handler(operations.RESUME, in_loop=CommandExecutor.pause),
+        Handler(operations.RELOAD, in_loop=CommandExecutor.reload),
+        Handler(operations.RESTART, in_loop=CommandExecutor.restart, check=checks.restart),
+        Handler(operations.CANCEL_RESTART, in_loop=CommandExecutor.unschedule_restart),
+        Handler(operations.STOP, beside_loop=stop_server.stop, check=checks.stop),
+        Handler(operations.REINITIALIZE, in_loop=CommandExecutor.reinitialize, check=checks.reinitialize),
+        Handler(operations.PLAN_CLONE, beside_loop=reinit_check.check),
+        Handler(operations.SWITCHOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
+        Handler(operations.FAILOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
+        Handler(operations.CANCEL_SWITCHOVER, in_loop=CommandExecutor.unschedule_switchover),
+        Handler(operations.PREWARM, beside_loop=prewarm.read_pages, check=checks.prewarm),
+        Handler(operations.PROMISE, check=checks.promise),
+        Handler(operations.FORGET, in_loop=CommandExecutor.forget),
+        Handler(operations.NOTIFY, beside_loop=lambda *_: send_test_alert()),
+        Handler(operations.CITUS, check=lambda _: Reply(200, "OK")),  # as by any member that is not a Citus coordinator
+        Handler(operations.MPP, check=lambda _: Reply(200, "OK")),
+        Handler(operations.SIGTERM, check=lambda _: UNSUPPORTED),
+    )

@@ -1,0 +1,136 @@
+"""The operations of the core, with their requests and answers. Refusals have the texts that Patroni's clients know."""
+
+from contextlib import suppress
+from functools import partial
+from typing import Annotated, Any, NamedTuple
+
+from pgctl.model import clone_plan, hot_pages, restarts
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.hot_pages import Region
+from pgctl.model.member import RejectedParameter
+from pgctl.model.values import json_values
+from pgctl.primitives.units import parse_seconds
+from pgctl.rest import bodies, schema
+from pgctl.rest.bodies import Format
+from pgctl.rest.operation import DOCUMENT, NO_BODY, Document, DryRun, Level, Operation
+
+
+class SettingsCheck(NamedTuple):
+    """The parameters that a server would reject, and those for which it must restart, if the member knows them."""
+
+    rejected: tuple[RejectedParameter, ...]
+    needs_restart: tuple[str, ...] | None = None
+
+
+class Restart(NamedTuple):
+    schedule: str | None = None
+    role: str | None = None
+    postgres_version: str | None = None
+    timeout: float | str | None = None
+    """A client may send it with a unit. The agent reads it as seconds."""
+    restart_pending: bool = False
+    in_turn: bool = False
+
+
+class Reinitialize(NamedTuple):
+    force: bool = False
+    from_leader: bool = False
+    accept_data_loss: bool = False
+    keep_data: bool = False
+
+
+class ReinitializePlan(NamedTuple):
+    data_go_first: str | None
+    refusal: str | None
+
+
+class Forget(NamedTuple):
+    member: Annotated[str, Format(json_values.name, problem="should be the name of the member to forget")]
+
+
+class Prewarm(NamedTuple):
+    timeout: Annotated[float, Format(lambda value: json_values.seconds(value) or None, problem="should be positive")]
+    regions: Annotated[list[Region], Format(hot_pages.read_regions, problem="should list the pages to read")]
+
+
+class Prewarmed(NamedTuple):
+    bytes: int
+    complete: bool
+
+
+class Notified(NamedTuple):
+    sent: bool = True
+    answers: tuple[str, ...] = ()
+
+
+def _read_restart_field(body: Document, name: str) -> Any:
+    value = body[name]
+    match name:
+        case "restart_pending" if value is None:
+            return True
+        case "restart_pending" | "in_turn":
+            return bool(bodies.read_field(bool | None, body, name))
+        case "timeout":
+            with suppress(ValueError):
+                if isinstance(value, str | int | float) and 0 < (seconds := parse_seconds(value)) < 1e9:
+                    return seconds
+            raise ValueError("Timeout should be a positive number of seconds")
+        case "role" if value not in ("primary", "standby_leader", "replica"):
+            raise ValueError("PostgreSQL role should be either primary, standby_leader, or replica")
+        case "postgres_version" if (why := restarts.version_error(str(value))) is not None:
+            raise ValueError(why)
+        case "schedule" | "role" | "postgres_version":
+            return str(value)
+    raise ValueError(f"Unknown filter for the scheduled restart: {name}")
+
+
+def _read_switchover(body: Document) -> FailoverRequest:
+    bodies.read(DOCUMENT, body)
+    candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
+    return FailoverRequest(
+        json_values.name(body.get("leader")),
+        candidate,
+        *json_values.timestamp(body.get("scheduled_at") or None),
+        schedule_lacks_zone=json_values.lacks_zone(body.get("scheduled_at")),
+        allow_slot_loss=bool(bodies.read_field(bool | None, body, "allow_slot_loss")),
+        allow_hazard=bool(bodies.read_field(bool | None, body, "allow_hazard")),
+        site=None if candidate else json_values.name(body.get("site")),
+    )
+
+
+def _write_switchover(request: FailoverRequest) -> Document:
+    fields = {name: getattr(request, name) for name in ("leader", "candidate", "site", "allow_slot_loss", "allow_hazard")}
+    fields["scheduled_at"] = request.scheduled_at and request.scheduled_at.isoformat()
+    return {name: value for name, value in fields.items() if value}
+
+
+_SPARSE = partial(bodies.write, sparse=True)
+_RESTART = Format(lambda body: Restart(**{name: _read_restart_field(body, name) for name in body}), _SPARSE)
+_REINITIALIZE: Format[Reinitialize] = Format(
+    lambda body: bodies.read(Reinitialize, {name.replace("-", "_"): value for name, value in body.items()}), _SPARSE
+)
+_PLAN = bodies.having("data_go_first", ReinitializePlan)
+_SWITCHOVER = Format(_read_switchover, _write_switchover)
+_PING: Format[Document] = Format(dict)  # a member that would refuse any ping says so first, as Patroni does
+
+PATCH_SETTINGS = Operation("PATCH", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
+REPLACE_SETTINGS = Operation("PUT", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
+CHECK_SETTINGS = Operation("POST", schema.CONFIG, Level.ADMINISTER, DOCUMENT, SettingsCheck)
+PAUSE = Operation("POST", schema.PAUSE, Level.OPERATE, NO_BODY, str)
+RESUME = Operation("DELETE", schema.PAUSE, Level.OPERATE, NO_BODY, str)
+RELOAD = Operation("POST", schema.RELOAD, Level.OPERATE, NO_BODY, str)
+RESTART = Operation("POST", schema.RESTART, Level.OPERATE, _RESTART, str)
+CANCEL_RESTART = Operation("DELETE", schema.RESTART, Level.OPERATE, NO_BODY, str)
+STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, 300)
+REINITIALIZE = Operation("POST", schema.REINITIALIZE, Level.OPERATE, _REINITIALIZE, str)
+PLAN_CLONE = Operation("POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, clone_plan.ANSWER_WITHIN)
+SWITCHOVER = Operation("POST", schema.SWITCHOVER, Level.OPERATE, _SWITCHOVER, str)
+FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)
+CANCEL_SWITCHOVER = Operation("DELETE", schema.SWITCHOVER, Level.OPERATE, NO_BODY, str)
+PREWARM = Operation("POST", "/prewarm", Level.OPERATE, Prewarm, Prewarmed)
+PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
+FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
+NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, 15)
+CITUS = Operation("POST", "/citus", Level.OPERATE, DOCUMENT, str)
+MPP = Operation("POST", "/mpp", Level.OPERATE, DOCUMENT, str)
+SIGTERM = Operation("POST", "/sigterm", Level.OPERATE, NO_BODY, str)
