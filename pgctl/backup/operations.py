@@ -27,7 +27,7 @@ def _read_time(value: object) -> datetime:
 class Target(NamedTuple):
     """A recovery target. `candidate` is the member that has reached it, and `check` the client's name for a dry run."""
 
-    to: Annotated[datetime, Format(_read_time)]
+    to: Annotated[datetime, Format(_read_time, datetime.isoformat)]
     candidate: str = ""
     check: Annotated[str, Format(str)] = ""
 
@@ -70,7 +70,7 @@ class OfRepository(NamedTuple):
 
 
 class Proposal(NamedTuple):
-    repository: Annotated[Repository, Format(repositories.read)]
+    repository: Annotated[Repository, Format(repositories.read, Repository.as_mapping)]
     which: Ordinal = Ordinal.FIRST
 
 

@@ -1,7 +1,49 @@
 """What the partner and the commands can ask an agent of a pair."""
 
-from pgctl.rest import schema
-from pgctl.rest.operation import DOCUMENT, Level, Operation
+from typing import Annotated, NamedTuple
 
-REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, DOCUMENT, DOCUMENT, 3)
-REQUEST = Operation("POST", schema.PAIR_REQUEST, Level.ADMINISTER, DOCUMENT, DOCUMENT, 60)
+from pgctl.model import partner
+from pgctl.model.values import pair as pair_setting
+from pgctl.model.values.pair import Pair
+from pgctl.pair.readiness import Examination
+from pgctl.rest import schema
+from pgctl.rest.bodies import Format
+from pgctl.rest.operation import NO_BODY, A, Level, Operation, Q
+
+
+class Admit(NamedTuple):
+    """`network` is that of the new cluster's site."""
+
+    pair: Annotated[Pair, Format(pair_setting.read, pair_setting.to_mapping)]
+    network: str | None = None
+
+
+class Switch(NamedTuple):
+    allow_hazard: bool = False
+
+
+class NewTerm(NamedTuple):
+    """The number of the term that a request begins, and for a switch the number of that request."""
+
+    term: int
+    requests: int | None = None
+
+
+class Superuser(NamedTuple):
+    changed: bool
+
+
+def _action(name: str, request: type[Q] | Format[Q], answer: type[A] | Format[A]) -> Operation[Q, A]:
+    return Operation("POST", schema.PAIR_REQUEST, Level.ADMINISTER, request, answer, 60, {"action": name}, needs_login=True)
+
+
+_REPORT = Format(partner.read_report, partner.write_report, "the body is not the report of a cluster")
+
+REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, _REPORT, _REPORT, 3, needs_login=True)
+"""A report can stop the primary, and brings settings that run programs."""
+ADMIT = _action("admit", Admit, _REPORT)
+SWITCH = _action("switch", Switch, NewTerm)
+PROMOTE = _action("promote", NO_BODY, NewTerm)
+WITHDRAW = _action("withdraw", NO_BODY, NewTerm)
+EXAMINE = _action("examine", NO_BODY, Examination)
+OWN_SUPERUSER = _action("own-superuser", NO_BODY, Superuser)

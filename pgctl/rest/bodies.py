@@ -4,7 +4,6 @@ A missing field gets its default and an unknown one is ignored, so releases unde
 """
 
 from collections.abc import Callable, Mapping
-from datetime import datetime
 from enum import StrEnum
 from types import UnionType
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar, Union, get_args, get_origin
@@ -25,11 +24,9 @@ def write(value: Any, *, sparse: bool = False) -> Any:
     """Returns the JSON value. If `sparse`, it lacks the fields that have their default."""
     if hasattr(value, "_asdict"):
         defaults = value._field_defaults.items() if sparse else ()
-        return {name: write(each) for name, each in value._asdict().items() if (name, each) not in defaults}
+        return {name: _write_field(value, name) for name, each in value._asdict().items() if (name, each) not in defaults}
     if isinstance(value, tuple):
         return [write(each) for each in value]
-    if isinstance(value, datetime):
-        return value.isoformat()
     return dict(value) if isinstance(value, Mapping) else value
 
 
@@ -73,6 +70,12 @@ def read_field(kind: object, body: Mapping[str, object], name: str) -> Any:
         return read(kind, body.get(name))
     except ValueError as error:
         raise ValueError(f"{name} {error}") from error
+
+
+def _write_field(record: object, name: str) -> object:
+    (note,) = getattr(type(record).__annotations__[name], "__metadata__", [None])
+    value = getattr(record, name)
+    return note.write(value) if isinstance(note, Format) else write(value)
 
 
 def having(field: str, kind: type[T]) -> Format[T]:

@@ -1,14 +1,19 @@
-"""What a pair adds to the agent: the link to the partner, and two routes."""
+"""What a pair adds to the agent: the link to the partner, and its operations."""
 
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.handlers import Handler
 from pgctl.pair import operations
-from pgctl.pair.agent import link, requests
+from pgctl.pair.agent import link, remote_primary, requests
 
 EXTENSION = Extension(
     handlers=(
-        Handler(operations.REPORT, beside_loop=requests.answer_report, check=requests.validate_report),
-        Handler(operations.REQUEST, beside_loop=requests.answer_request, check=requests.validate_request),
+        Handler(operations.REPORT, beside_loop=requests.answer_report, check=requests.require_partner),
+        Handler(operations.ADMIT, beside_loop=requests.admit),
+        Handler(operations.SWITCH, beside_loop=requests.switch),
+        Handler(operations.PROMOTE, beside_loop=requests.promote),
+        Handler(operations.WITHDRAW, beside_loop=requests.withdraw),
+        Handler(operations.EXAMINE, beside_loop=remote_primary.examine),
+        Handler(operations.OWN_SUPERUSER, beside_loop=remote_primary.own_superuser),
     ),
     tasks=(link.tasks,),
 )

@@ -19,10 +19,10 @@ from pgctl.model.backup import BackupState
 from pgctl.model.lsn import Lsn
 from pgctl.model.partner import Contact, Report
 from pgctl.model.values.pair import Pair, Step
+from pgctl.pair import operations
 from pgctl.pair.rules import lag, reports
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
 
 log = logging.getLogger(__name__)
@@ -158,8 +158,7 @@ class Link:
 
         A member that is silent does not delay the news that this one has meanwhile.
         """
-        body = partner.write_report(own)
-        calls = [ApiCall(name, url, "POST", schema.PAIR, body) for name, url in targets.items()]
+        calls = [ApiCall.of(name, url, operations.REPORT, own) for name, url in targets.items()]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
         deadline = self._services.clock.now() + _ANSWER_WITHIN
         hurries = pair.step is not Step.SETTLED

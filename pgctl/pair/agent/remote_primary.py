@@ -14,13 +14,13 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
+from pgctl.pair.operations import Superuser
 from pgctl.pair.readiness import Examination, Remote
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, roles
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds
-from pgctl.rest.operation import Document
 from pgctl.setup import renewal
 
 _CONNECT_WITHIN = 2.0
@@ -36,12 +36,12 @@ ON collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(d
 WHERE collversion <> pg_collation_actual_version(c.oid)"""
 
 
-def examine(services: SharedServices, _command: Command[Document]) -> Document:
+def examine(services: SharedServices, _command: Command[None]) -> Examination:
     """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
     view = services.published_state.last_view
     upstream = remote_primary.upstream(view)
     if upstream is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
-        return Examination()._asdict()
+        return Examination()
     instance = services.server.configured()
     hazard, losses = _harm_of_promotion(services, view.last_read)
     hosts = [_ask(instance, Upstream(upstream.name, host.strip(), upstream.port)) for host in upstream.host.split(",")]
@@ -52,7 +52,7 @@ def examine(services: SharedServices, _command: Command[Document]) -> Document:
     has_most = replayed >= max(positions.lsn or 0, *(position for _, position in hosts))
     timeline = positions.timeline or view.server.timeline or 1
     has_all_wal = remote is not Remote.WRITABLE and has_most and _ends_with_shutdown(instance, timeline, replayed)
-    return Examination(remote, has_all_wal, hazard or "", losses)._asdict()
+    return Examination(remote, has_all_wal, hazard or "", losses)
 
 
 def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
@@ -109,19 +109,19 @@ def _ends_with_shutdown(instance: Instance, timeline: int, end: Lsn) -> bool:
     return False
 
 
-def own_superuser(services: SharedServices, _command: Command[Document]) -> Document:
+def own_superuser(services: SharedServices, _command: Command[None]) -> Superuser:
     """Gives the superuser the password of this member's file, in a cluster that `pgctl setup` made from another server.
 
     Until its promotion such a cluster has that server's roles, and its agents log in over the socket without a password.
     """
     instance = services.server.configured()
     if not renewal.has_ca(services.own.read()) or not instance.options.use_unix_socket:
-        return {"changed": False}
+        return Superuser(changed=False)
     if services.published_state.last_view.server.phase is not Phase.PRIMARY:
         raise RequestRefused(f"{services.name} is not the primary")
     deadline = instance.after(_WITHIN)
     with suppress(ServerError), connection.local(instance, "promotion", deadline, host="localhost"):
-        return {"changed": False}
+        return Superuser(changed=False)
     with connection.local(instance, "promotion", deadline) as conn:
         roles.create_superuser(conn, instance.section.superuser, deadline)
-    return {"changed": True}
+    return Superuser(changed=True)

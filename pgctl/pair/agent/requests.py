@@ -1,7 +1,7 @@
 """Answers the partner's reports, and the requests of the commands. A request writes the record, and cycles do the rest."""
 
 import logging
-from collections.abc import Callable, Mapping
+from typing import Any
 
 from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.handlers import ChangeRequest
@@ -11,12 +11,13 @@ from pgctl.ha.types.view import View
 from pgctl.model import addresses, health, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
+from pgctl.model.partner import Report
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Pair
 from pgctl.pair import networks, readiness
-from pgctl.pair.agent import link, remote_primary
+from pgctl.pair.agent import link
+from pgctl.pair.operations import Admit, NewTerm, Switch
 from pgctl.pair.rules import following, protocol, reports
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds
@@ -29,56 +30,31 @@ _TRIALS_WITHIN = 3.0
 _STORE_WITHIN = Seconds(5.0)
 
 
-def validate_report(change: ChangeRequest[Document]) -> None:
-    body = change.body
-    report = partner.read_report(body)
+def require_partner(change: ChangeRequest[Report]) -> None:
+    report = change.body
     pair = change.snapshot.view.settings.pair
-    if report is None:
-        raise Refused(400, "the body is not the report of a cluster")
     if pair is None or pair.id != report.pair_id:
         raise Refused(409, f"{change.snapshot.scope} is not paired with {report.cluster}")
 
 
-def answer_report(services: SharedServices, command: Command[Document]) -> Document:
+def answer_report(services: SharedServices, command: Command[Report]) -> Report:
     """Notes the other member's report, and answers with this one's."""
-    _require_login(command)
     view = services.published_state.last_view
-    report = partner.read_report(command.body)
+    report = command.body
     pair = view.settings.pair
-    if report is None or pair is None or pair.id != report.pair_id:
+    if pair is None or pair.id != report.pair_id:
         raise RequestRefused("the pair has ended")
     link.hear(services, pair, reports.own_report(view, pair, services.published_state.read().scope), report)
     own = link.report_now(services, view, pair)
     link.change_contact(services, pair, lambda contact: contact._replace(own=own))
     link.note_repositories(services, view, report)
-    return partner.write_report(own)
+    return own
 
 
-def _require_login(command: Command[Document]) -> None:
-    """A report can stop the primary, and brings settings that run programs."""
-    if not command.may_name_programs:
-        raise RequestRefused("the clusters of a pair need restapi.authentication")
-
-
-def validate_request(change: ChangeRequest[Document]) -> None:
-    body = change.body
-    if body.get("action") not in tuple(_ACTIONS):
-        raise Refused(400, f"action should be one of {', '.join(_ACTIONS)}")
-
-
-def answer_request(services: SharedServices, command: Command[Document]) -> Document:
-    """Raises PgctlError."""
-    _require_login(command)
-    return _ACTIONS[str(command.body["action"])](services, command)
-
-
-def _admit(services: SharedServices, command: Command[Document]) -> Document:
+def admit(services: SharedServices, command: Command[Admit]) -> Report:
     """Makes a new cluster the partner of this one, and answers with what it needs to follow. It may ask again."""
     cluster = services.store.read(budget=_STORE_WITHIN)
-    try:
-        asked = pair_setting.read(command.body.get("pair"))
-    except ValueError as error:
-        raise RequestRefused(f"pair {error}") from error
+    asked = command.body.pair
     pair = cluster.settings.pair
     if pair is None or pair.id != asked.id:
         if (why := readiness.why_no_new_partner(cluster)) is not None:
@@ -91,13 +67,13 @@ def _admit(services: SharedServices, command: Command[Document]) -> Document:
         cluster = cluster._replace(config=_admitting_both_sites(services, cluster, command))
         _store(services, cluster, pair, command)
     report = reports.own_report(services.published_state.last_view, pair, cluster.scope)
-    return partner.write_report(report._replace(settings=cluster.config))
+    return report._replace(settings=cluster.config)
 
 
-def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command[Document]) -> Document | None:
-    theirs = json_values.text(command.body.get("network"))
+def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command[Admit]) -> Document | None:
+    theirs = command.body.network
     place = addresses.host_port(services.published_state.last_view.host.conn_url)
-    if theirs is None or place is None or cluster.config is None:
+    if not theirs or place is None or cluster.config is None:
         return cluster.config
     try:
         return networks.admitting(cluster.config, (networks.of_address(place[0]), theirs))
@@ -105,9 +81,9 @@ def _admitting_both_sites(services: SharedServices, cluster: Cluster, command: C
         raise RequestRefused(f"the networks of the two sites are not known: {error}") from error
 
 
-def _switch(services: SharedServices, command: Command[Document]) -> Document:
+def switch(services: SharedServices, command: Command[Switch]) -> NewTerm:
     """Requests a planned switch, if both clusters are ready for it."""
-    allow_hazard = json_values.flag(command.body.get("allow_hazard"))
+    allow_hazard = command.body.allow_hazard
     answers = () if allow_hazard else _repeat_trials(services)
     view, cluster, pair = _as_leader(services)
     if not pair.is_primary:
@@ -119,7 +95,7 @@ def _switch(services: SharedServices, command: Command[Document]) -> Document:
     if (why := readiness.switch_obstacle(pair, tried, allow_hazard=allow_hazard)) is not None:
         raise RequestRefused(why)
     _store(services, cluster, protocol.requested_switch(pair, view.me), command)
-    return {"term": pair.term.number + 1, "requests": pair.requests + 1}
+    return NewTerm(pair.term.number + 1, pair.requests + 1)
 
 
 def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
@@ -131,7 +107,7 @@ def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
     return services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
-def _promote(services: SharedServices, command: Command[Document]) -> Document:
+def promote(services: SharedServices, command: Command[None]) -> NewTerm:
     """Promotes this cluster without its partner's consent."""
     view, cluster, pair = _as_leader(services, in_pause=True)
     promoted = protocol.forced(view, pair)
@@ -145,10 +121,10 @@ def _promote(services: SharedServices, command: Command[Document]) -> Document:
     log.warning("an operator lets this cluster accept writes without %s  by=%s", pair.partner, command.requested_by)
     link.change_contact(services, pair, lambda contact: contact._replace(vouched_at=services.clock.now()))
     services.wakeup.set()
-    return {"term": promoted.term.number}
+    return NewTerm(promoted.term.number)
 
 
-def _withdraw(services: SharedServices, command: Command[Document]) -> Document:
+def withdraw(services: SharedServices, command: Command[None]) -> NewTerm:
     """Makes this a standby cluster again, after an emergency promotion that its partner has not confirmed."""
     view, cluster, pair = _as_leader(services, in_pause=True)
     record = protocol.withdrawn(view, cluster, pair)
@@ -157,7 +133,7 @@ def _withdraw(services: SharedServices, command: Command[Document]) -> Document:
         raise RequestRefused(f"{cluster.scope} has no promotion that {pair.partner} has yet to learn of", hint=hint)
     _store(services, cluster, record, command)
     log.warning("an operator has withdrawn the promotion of this cluster  by=%s", command.requested_by)
-    return {"term": record.term.number}
+    return NewTerm(record.term.number)
 
 
 def _as_leader(services: SharedServices, *, in_pause: bool = False) -> tuple[View, Cluster, Pair]:
@@ -172,7 +148,7 @@ def _as_leader(services: SharedServices, *, in_pause: bool = False) -> tuple[Vie
     return view, cluster, pair
 
 
-def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Command[Document]) -> None:
+def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Command[Any]) -> None:
     if cluster.config is None:
         raise RequestRefused(f"the DCS has no settings of {cluster.scope}", hint="Try again once its leader has run.")
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
@@ -183,13 +159,3 @@ def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Comm
         raise RequestRefused("the settings were changed at this moment", hint="Try again.")
     log.info("stored the record of the pair  term=%d step=%s by=%s", pair.term.number, pair.step, command.requested_by)
     services.wakeup.set()
-
-
-_ACTIONS: Mapping[str, Callable[[SharedServices, Command[Document]], Document]] = {
-    "admit": _admit,
-    "switch": _switch,
-    "promote": _promote,
-    "withdraw": _withdraw,
-    "examine": remote_primary.examine,
-    "own-superuser": remote_primary.own_superuser,
-}

@@ -3,14 +3,15 @@
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.dcs.store import Applied
-from pgctl.model import addresses, health, partner
+from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
 from pgctl.model.member import Member, MemberName
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair, Step
-from pgctl.pair import networks, readiness
+from pgctl.pair import networks, operations, readiness
 from pgctl.pair.cli import roles
+from pgctl.pair.operations import Admit
 from pgctl.primitives.errors import OutcomeUnknown, PeerError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -62,11 +63,8 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
     own = first_host.read_member(host.required_text(hosts.LAYOUT.configuration))
     _use_token(context, source, token[1], own.name, own.address)
     members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in health.with_silent(cluster)}
-    asked = pair_setting.to_mapping(Pair(pair_id(token), cluster.scope, members=members))
-    answer = roles.request(context, other, "admit", pair=asked, network=networks.of_address(own.address))
-    primary = partner.read_report(answer)
-    if primary is None:
-        raise PeerError(f"{source} has not answered with the report of its cluster", hint=_NEW_TOKEN)
+    asked = Pair(pair_id(token), cluster.scope, members=members)
+    primary = roles.request(context, other, operations.ADMIT, Admit(asked, networks.of_address(own.address)))
     return Pair(primary.pair_id, primary.cluster, leader=primary.leader, members=primary.members, proxy=primary.proxy)
 
 

@@ -3,8 +3,9 @@
 from pgctl.cli.context import CommandContext
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.pair import operations
 from pgctl.pair.cli import roles
-from pgctl.pair.readiness import Examination, Remote
+from pgctl.pair.readiness import Remote
 from pgctl.primitives.errors import PgctlError, RequestRefused
 
 _OVERRIDE = "--force promotes all the same."
@@ -20,7 +21,7 @@ def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> s
     if leader is None:
         return None
     try:
-        examined = json_values.record(Examination, roles.request(context, leader, "examine"))
+        examined = roles.request(context, leader, operations.EXAMINE, None)
     except PgctlError as error:  # such as a leader that runs Patroni
         context.warn(f"the remote primary could not be checked: {error.message}")
         return None
@@ -49,7 +50,7 @@ def finish(context: CommandContext, cluster: Cluster) -> None:
     if leader is None or not json_values.flag(cluster.settings.postgresql.get("use_unix_socket")):
         return
     try:
-        changed = roles.request(context, leader, "own-superuser").get("changed")
+        changed = roles.request(context, leader, operations.OWN_SUPERUSER, None).changed
     except PgctlError as error:
         context.warn(f"the superuser's password could not be checked: {error.message}")
         return

@@ -1,6 +1,6 @@
 """`switchover --to-cluster`, `promote-cluster` and `demote-cluster` in a pair. The agents continue after Ctrl-C."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -14,15 +14,16 @@ from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import operations, readiness
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, split_hint
+from pgctl.pair.operations import NewTerm, Switch
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, show_moment, show_seconds, show_span
 from pgctl.rest import schema
+from pgctl.rest.operation import A, Operation, Q
 
 _POLL_INTERVAL = Seconds(0.25)
 _SWITCH_WITHIN = 360.0
 """Seconds for a switch, most of them for the checkpoint during which clients still write."""
 _FOLLOWS_WITHIN = 30.0
-_REQUEST_WITHIN = 65.0
 
 
 def switch(
@@ -54,7 +55,7 @@ def switch(
         prompt.confirm(f"Switch from {source} to {target}?")
     context.sent_requests.append(f"switchover to {target}")
     leader = Member(MemberName(old.member), api_url=old.members[old.member].api_url)
-    accepted = request(context, leader, "switch", allow_hazard=allow_hazard)
+    accepted = request(context, leader, operations.SWITCH, Switch(allow_hazard))
     if not wait:
         return _result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
     new = _await_primary(context, cluster, target, accepted, _SWITCH_WITHIN)
@@ -112,10 +113,10 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     began = context.clock.now()
     if cluster.settings.pause:  # any member may be the one that `pgctl start` starts
         for member in cluster.members:
-            request(context, member, "promote")
+            request(context, member, operations.PROMOTE, None)
         return _result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
     leader = Member(MemberName(link.own.member), api_url=link.own.members[link.own.member].api_url)
-    accepted = request(context, leader, "promote")
+    accepted = request(context, leader, operations.PROMOTE, None)
     new = _await_primary(context, cluster, cluster.scope, accepted, 2 * cluster.settings.ttl + 60)
     detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
     if new.from_repository:
@@ -131,7 +132,7 @@ def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bo
     )
     if not force:
         prompt.confirm(f"Declare {pair.partner} lost?")
-    request(context, _author(own), "promote")
+    request(context, _author(own), operations.PROMOTE, None)
 
 
 def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
@@ -155,7 +156,7 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     if not force:
         prompt.confirm(f"Withdraw the promotion of {scope}?")
     context.sent_requests.append(f"demotion of {scope}")
-    request(context, _author(link.own), "withdraw")
+    request(context, _author(link.own), operations.WITHDRAW, None)
     if _has_primary(context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda now: not _has_primary(now))):
         raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", hint="`pgctl status` says more.")
     return _result(context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
@@ -206,16 +207,14 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
     ]
 
 
-def request(context: CommandContext, member: Member, action: str, **arguments: object) -> Mapping[str, object]:
-    """Asks a member's agent for that action, and returns its answer. Raises PgctlError."""
-    body = {"action": action, **arguments}
-    result = member_operations.call(context, member, operations.REQUEST, body, _REQUEST_WITHIN)
-    if result.outcome is RequestOutcome.DONE:
-        return json_values.fields(json_values.load(result.body))
+def request(context: CommandContext, member: Member, operation: Operation[Q, A], body: Q) -> A:
+    """Asks a member's agent for that operation, and returns its answer. Raises PgctlError."""
+    result = member_operations.call(context, member, operation, body)
+    if (answer := result.read(operation)) is not None:
+        return answer
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text, hint="`pgctl status` shows the outcome.")
-    message, hint = split_hint(result.text)
-    raise PgctlError(f"{member.name}: {message}", hint=hint)
+    raise PgctlError(f"{member.name}: {result.failure}", hint=result.failure.hint)
 
 
 def read_link(context: CommandContext, cluster: Cluster, pair: Pair) -> Link | None:
@@ -230,18 +229,16 @@ def _report_of(link: Link, name: str) -> Report:
     return link.own if link.own.cluster == name else link.partner or Report(link.own.pair_id, name, "")
 
 
-def _await_primary(
-    context: CommandContext, cluster: Cluster, target: str, accepted: Mapping[str, object], within: float
-) -> Report:
+def _await_primary(context: CommandContext, cluster: Cluster, target: str, accepted: NewTerm, within: float) -> Report:
     """Returns the report of the target's primary. Raises PgctlError if the `accepted` request was withdrawn or declined."""
-    term = json_values.number(accepted.get("term"))
+    term = accepted.term
 
     def is_promoted(pair: Pair, link: Link) -> bool:
         if pair.term.number > term:
             why = pair.term.declined or "another promotion came in between"
             raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
         for report in filter(None, (link.own, link.partner)):
-            if report.withdrawn and report.cluster != target and report.requests == accepted.get("requests"):
+            if report.withdrawn and report.cluster != target and report.requests == accepted.requests:
                 raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
         replay = link.own.from_repository if pair.step is Step.FENCING else ""
         context.print_status(f"{cluster.scope}: {replay or pair.step}")

@@ -20,10 +20,11 @@ from pgctl.model.partner import Report
 from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair
-from pgctl.pair import networks
+from pgctl.pair import networks, operations
 from pgctl.pair.cli import pair_again
+from pgctl.pair.operations import Admit
 from pgctl.pair.rules import following
-from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError, split_hint
+from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, MemberClient
 from pgctl.setup import ca, configuration, contact, defaults, host, next_host, yaml_edit
@@ -206,16 +207,16 @@ class OfCluster(_Standby):
         api_url = f"https://{addresses.join(member.address, configuration.REST_PORT)}{schema.STATUS}"
         address = Address(api_url, addresses.postgres_url(member.address, member.port, "postgres"))
         pair = Pair(pair_again.pair_id(self._token), member.scope, members={member.name: address})
-        body = {"action": "admit", "pair": pair_setting.to_mapping(pair), "network": networks.of_address(member.address)}
+        request = Admit(pair, networks.of_address(member.address))
         url = f"https://{addresses.join(*contact.place_of(self._source))}"
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
-            call = ApiCall(self._source, url, "POST", schema.PAIR_REQUEST, body)
+            call = ApiCall.of(self._source, url, operations.ADMIT, request)
             (answer,) = client.call_all([call], budget=self._context.budget(_ANSWER_WITHIN))
         report = partner.read_report(answer.document)
         if report is None:
-            message, hint = split_hint(member_operations.read_answer(answer).text)
-            raise PeerError(f"{self._source} has not taken this standby cluster", detail=message, hint=hint)
+            failure = member_operations.read_answer(answer).failure
+            raise PeerError(f"{self._source} has not taken this standby cluster", detail=str(failure), hint=failure.hint)
         return report
 
 
