@@ -168,9 +168,17 @@ class RequestHandler:
     def _refusal_of_command(self, request: HttpRequest, requester: Requester) -> Reply | None:
         if not request.changes:
             return Reply(404, "there is no such request")
-        return self.options.access.refusal(
+        refusal = self.options.access.refusal(
             requester, self._member_addresses, failsafe=request.is_ping, level=request.level, endpoint=request.endpoint
         )
+        needs_login = any(each.operation.needs_login for each in request.handlers)
+        if refusal is None and needs_login and not self._is_known(requester):
+            return Reply(403, "from another host, this request needs restapi.authentication")
+        return refusal
+
+    def _is_known(self, requester: Requester) -> bool:
+        """Returns whether a client that has passed the access check has logged in, or is on this host."""
+        return requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
 
     def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
         """The reply to a request that was not refused. For a command it waits until the loop replies or time is up.
@@ -344,9 +352,7 @@ class RequestHandler:
     def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
         deadline = Instant(self.clock.now() + accepted.limit.seconds)
-        is_known = requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
-        if accepted.operation.needs_login and not is_known:
-            return Reply(403, "this request needs restapi.authentication")
+        is_known = self._is_known(requester)
 
         def queue(reply: Callable[[Reply], None]) -> None:
             command = Command(
