@@ -274,8 +274,9 @@ class MemberClient:
 
 
 def failure_in(response: Response) -> Failure:
-    """Returns the error that a response reports."""
-    return Failure.parse(response.text.strip())
+    """Returns the error that a response reports. Patroni and earlier releases send only its text."""
+    failure = json_values.record(Failure, json_values.load(response.headers.get(schema.FAILURE, "")))
+    return failure if failure.message else Failure.parse(response.text.strip()[:4000])
 
 
 def _check_ca_of_access_file(text: str) -> None:

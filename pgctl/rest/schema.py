@@ -57,6 +57,9 @@ ACCEPTED: Final = "Accepted"
 POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
 
+FAILURE: Final = "pgctl-error"
+"""The header that has an error's `message`, `detail` and `hint` as JSON. The body has them as one line, for all clients."""
+
 READS: Final = ("GET", "HEAD", "OPTIONS")
 
 BODY_LIMIT: Final = 1024 * 1024

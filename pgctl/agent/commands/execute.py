@@ -136,10 +136,8 @@ class CommandExecutor:
             answer = Reply(503, f"the DCS cannot be reached: {error}")
         except OutcomeUnknown as error:
             answer = Reply(503, f"the DCS did not answer, the outcome is not known: {error}")
-        except ConfigError as error:
-            answer = Reply(400, str(error))
         except PgctlError as error:
-            answer = Reply(503, str(error))
+            answer = Reply.of_error(400 if isinstance(error, ConfigError) else 503, error)
         except Exception:
             log.exception("an unexpected error in %s", operation.path)
             answer = Reply(500, "internal error: the member's log has the details")

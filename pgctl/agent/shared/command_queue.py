@@ -9,11 +9,16 @@ from dataclasses import dataclass, field
 from typing import Any, Generic
 
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
+from pgctl.rest import schema
 from pgctl.rest.operation import Operation, Q
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
+_LONGEST_HEADER = 3000
+"""Bytes. A proxy may refuse an answer whose head has more than 4 kB."""
 MAX_WAITING = 64
 """The most commands that may wait. More mean that the loop is stuck, and accepting them would only hide that."""
 
@@ -26,6 +31,11 @@ class Reply:
     body: str = ""
     content_type: str = TEXT
     headers: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def of_error(cls, status: int, error: PgctlError) -> "Reply":
+        fields = json_values.dump(error.failure._asdict())
+        return cls(status, error.with_hint, headers={schema.FAILURE: fields} if len(fields) <= _LONGEST_HEADER else {})
 
 
 class Refused(Exception):

@@ -53,7 +53,7 @@ class LongCommands:
             except Refused as refused:
                 reply = refused.reply
             except PgctlError as error:
-                reply = Reply(403 if isinstance(error, RequestRefused) else 503, error.with_hint)
+                reply = Reply.of_error(403 if isinstance(error, RequestRefused) else 503, error)
             except Exception:
                 log.exception("an unexpected error in %s", command.operation.path)
                 reply = Reply(500, "internal error: the member's log has the details")

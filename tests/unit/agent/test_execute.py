@@ -261,7 +261,7 @@ def test_reload_is_answered_once_the_server_has_its_files(client: CommandClient)
     reply = client.finish_cycle(view(now=later, memory=configured, server=server))
     assert reply == Reply(202, "in effect, except for etcd3: restart the agent for it; port: restart the server for it")
     client.fault = ConfigError("the configuration is wrong", detail="scope is missing")
-    assert client.order("POST", "/reload") == Reply(400, "the configuration is wrong: scope is missing")
+    assert client.order("POST", "/reload") == Reply.of_error(400, client.fault)
     assert client.reloads == 3
 
 

@@ -10,8 +10,10 @@ import pytest
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.model.settings import Settings
-from pgctl.primitives.errors import RequestRefused, ServerError
+from pgctl.primitives.errors import Failure, RequestRefused, ServerError
+from pgctl.primitives.net import Response
 from pgctl.primitives.units import Instant
+from pgctl.rest.client import failure_in
 from tests.unit.agent import all_handlers
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, shared_services
 
@@ -87,7 +89,7 @@ def test_only_so_many_wait_and_the_agents_end_ends_the_first():
     refused = [asked.begin(PATH) for _ in range(6)]
     assert [reply and reply.status for reply in refused] == [None] * 4 + [503] * 2
     asked.services.tasks.stop()
-    assert asked.replies.get(timeout=PATIENCE) == Reply(503, "pg_upgrade was cancelled")
+    assert asked.replies.get(timeout=PATIENCE) == Reply.of_error(503, ServerError("pg_upgrade was cancelled"))
 
 
 def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
@@ -95,3 +97,13 @@ def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
     asked = Asked()
     assert asked.begin(PATH).status == 503
     asked.services.tasks.stop()
+
+
+def test_an_error_arrives_as_fields_and_as_the_line_of_earlier_releases():
+    error = ServerError("no stanza", detail="größer\r\nX: y", hint="Make one.")
+    reply = Asked(raises(error)).reply(PATH)
+    assert reply.body == "no stanza: größer\r\nX: y  hint: Make one."
+    assert all(value.isascii() and value.isprintable() for value in reply.headers.values())
+    assert failure_in(Response(503, reply.headers, reply.body.encode())) == error.failure
+    assert failure_in(Response(503, {}, reply.body.encode())) == Failure(str(error), hint="Make one.")
+    assert not Asked(raises(ServerError("long" * 1000))).reply(PATH).headers

@@ -33,7 +33,7 @@ def judge(handlers: Handlers, change: ChangeRequest[bytes | None]) -> Reply | Ac
     except Refused as refused:
         return Reply(411, "Length Required") if change.body is None and refused.reply.status == 400 else refused.reply
     except RequestRefused as error:
-        return Reply(403, error.with_hint)
+        return Reply.of_error(403, error)
     if isinstance(outcome, Reply | Ping):
         return outcome
     usual = TimeLimit(handler.operation.within or change.snapshot.view.settings.ttl)  # no cycle takes a whole TTL
