@@ -28,6 +28,7 @@ class Upgrade(NamedTuple):
     first: str | None = None
     copies: tuple[str, ...] = ()
     way_back: bool = False
+    dry_run: bool = False
 
 
 class RollBack(NamedTuple):

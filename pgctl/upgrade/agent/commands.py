@@ -44,7 +44,7 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         plan = plan._replace(first=first, copies=copies, back=view.me if request.way_back else "", format=FORMAT)
-    return _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
+    return _POSSIBLE if request.dry_run else _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
 
 
 def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:

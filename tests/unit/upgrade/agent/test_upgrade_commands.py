@@ -35,6 +35,8 @@ def test_an_order_to_upgrade_becomes_a_plan_in_the_store(client: CommandClient) 
     assert (client.order("POST", "/upgrade", {"to": 17, "way": "in place"}, leading) or Reply(0)).status == 409, "b leads"
     client.write("leader", "a")
     assert "already" in (client.order("POST", "/upgrade", {"to": 15, "way": "in place"}, leading) or Reply(0)).body
+    assert client.order("POST", "/upgrade", {"to": 17, "dry_run": True}, leading).status == 200
+    assert "upgrade" not in client.shared_store.rows
     ordered = client.order("POST", "/upgrade", {"to": 17, "way": "in place"}, leading)
     assert ordered is not None and ordered.status == 202, ordered
     stored = read_upgrade(client.shared_store.rows["upgrade"].value)
