@@ -7,7 +7,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import Answer
 from pgctl.ha.types.view import Decision, View
 from pgctl.model import lsn as lsns
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ def line(view: View, decision: Decision, lease_left: float, cut_short: Answer | 
     details = {
         "lsn": lsns.show(view.server.lsn) if view.server.lsn is not None else "",
         "timeline": view.server.timeline or "",
-        "lease": show_seconds(lease_left) if view.lease.held else "",
+        "lease": show_duration(lease_left, compact=True) if view.lease.held else "",
         "job": view.job.job.name if view.job is not None and not view.job.ended else "",
         "cut": view.dcs_problem,
         "problem": "" if problem in decision.reason else problem,

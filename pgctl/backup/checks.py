@@ -7,7 +7,7 @@ from pgctl.backup import repository
 from pgctl.model import addresses
 from pgctl.model.backup import Ordinal, Problem, RepositoryState
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.units import show_seconds, show_span
+from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Check, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
@@ -89,7 +89,7 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             text = ordinal.about("the leader does not check the repository")
             yield Fact(
                 text,
-                f"the last check was {show_seconds(unchecked)} ago",
+                f"the last check was {show_duration(unchecked)} ago",
                 "update the leader's agent, because only pgctl's agent takes backups",
             )
 
@@ -100,7 +100,7 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
         state = cluster.backup.of(ordinal)
         left = state.key_expires_at - reading.now.timestamp()
         if repository.in_use(cluster.settings, ordinal) and state.key_expires_at and left < within:
-            when = f"expires in {show_span(left)}" if left > 0 else f"expired {show_span(-left)} ago"
+            when = f"expires in {show_duration(left)}" if left > 0 else f"expired {show_duration(-left)} ago"
             second = " --second" if ordinal is Ordinal.SECOND else ""
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
             remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"

@@ -15,7 +15,7 @@ from pgctl.model import health
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.settings import Settings
-from pgctl.primitives.units import Backoff, show_span
+from pgctl.primitives.units import Backoff, show_duration
 
 _SUNDAY = 3 * 86400
 """The first one after the beginning of 1970."""
@@ -145,7 +145,7 @@ def overdue(state: RepositoryState, settings: Settings, now: float) -> str:
     """Says which run has stopped making progress, or should have begun a day ago; else returns an empty text."""
     for what, run in (("backup", state.running), ("restore test", state.testing)):
         if run is not None and (silent := now - max(run.started, run.progressed)) > _STUCK_AFTER:
-            return f"the {what} on {run.member} has made no progress for {show_span(silent)}"
+            return f"the {what} on {run.member} has made no progress for {show_duration(silent)}"
     if state.last_backup is None or state.running or state.testing:
         return ""
     tested = state.last_test.started if state.last_test else state.restorable_from or now
@@ -156,7 +156,7 @@ def overdue(state: RepositoryState, settings: Settings, now: float) -> str:
     )
     for what, last, interval in schedules:
         if _missed(last, interval, settings, now - _OVERDUE_AFTER):
-            return f"the {what} is overdue: there has been none for {show_span(now - last)}"
+            return f"the {what} is overdue: there has been none for {show_duration(now - last)}"
     return ""
 
 

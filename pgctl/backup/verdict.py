@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pgctl.backup import checks, repository
 from pgctl.model.backup import RepositoryState
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_span
+from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Extension
 from pgctl.verdict.reading import Reading, own_fields
 
@@ -43,15 +43,17 @@ def _restorable(state: RepositoryState, now: float) -> str:
     # The minute is rounded up, and an old date has its year, so that `recover --to` accepts the time as it is printed.
     first = datetime.fromtimestamp(math.ceil(state.restorable_from / 60) * 60, UTC)
     year = f" {first.year}" if now - state.restorable_from > 360 * 86400 else ""
-    return f"restorable from {first:%b} {first.day}{year} {first:%H:%M} UTC to {show_span(now - state.restorable_to)} ago"
+    return (
+        f"restorable from {first:%b} {first.day}{year} {first:%H:%M} UTC to {show_duration(now - state.restorable_to)} ago"
+    )
 
 
 def _tested(state: RepositoryState, now: float) -> str:
     test = state.last_test
     if test is None:
         return "no restore test yet"
-    ago = f"{show_span(now - test.ended)} ago"
-    return f"the restore test failed {ago}" if test.error else f"restore tested {ago}, in {show_span(test.duration)}"
+    ago = f"{show_duration(now - test.ended)} ago"
+    return f"the restore test failed {ago}" if test.error else f"restore tested {ago}, in {show_duration(test.duration)}"
 
 
 def _own(reading: Reading) -> str:
@@ -60,7 +62,7 @@ def _own(reading: Reading) -> str:
     ended = json_values.seconds(own_fields(leader).get("last_backup")) if leader else None
     if ended is None:
         return "none known; `pgctl backup enable` sets them up"
-    return f"taken by another program; the last ended {show_span(reading.now.timestamp() - ended)} ago"
+    return f"taken by another program; the last ended {show_duration(reading.now.timestamp() - ended)} ago"
 
 
 EXTENSION = Extension(checks.CHECKS, _lines)

@@ -6,7 +6,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model import states
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
@@ -34,7 +34,7 @@ def catches_up_later(member: Member | None) -> bool:
 def delays(cluster: Cluster) -> Mapping[str, str]:
     """Member → why it does not stream, for those that catch up later. That is no problem."""
     return {
-        member.name: f"it is delayed by {show_seconds(member.delayed_by)}, and streams again once it has replayed its WAL"
+        member.name: f"it is delayed by {show_duration(member.delayed_by)}, and streams again once it has replayed its WAL"
         for member in cluster.members
         if catches_up_later(member) and not member.tags.nostream
     }

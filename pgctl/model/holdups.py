@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 CONFIRM_WITHIN = 1.0
 """Seconds that a stopping primary gives logical consumers to confirm the last changes."""
@@ -71,7 +71,7 @@ def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[s
     """What becomes of them in a switchover between these members, a sentence each."""
     lines = []
     if leader is not None and leader.holdups:
-        within = show_seconds(CONFIRM_WITHIN)
+        within = show_duration(CONFIRM_WITHIN)
         clients = show(leader.holdups)
         lines.append(
             f"{leader.name} will disconnect these clients unless they confirm all changes within {within}: {clients}."

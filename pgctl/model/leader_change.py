@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 from pgctl.model.events import BY_AGENT_EXIT, ENDED_REQUESTS, LEADER_CHANGES, STOPS, Event, Journal, Refused
 from pgctl.model.values.json_values import timestamp
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 UNKNOWN = "unknown"
@@ -76,9 +76,9 @@ def downtime(refused: Refused | None) -> str:
     if refused is None:
         return UNKNOWN
     if refused.most is None:
-        return f"{show_seconds(refused.least)} or more"
-    least = show_seconds(refused.least)
-    most = show_seconds(refused.most)
+        return f"{show_duration(refused.least, compact=True)} or more"
+    least = show_duration(refused.least, compact=True)
+    most = show_duration(refused.most, compact=True)
     return least if least == most else f"{least} to {most}"
 
 

@@ -6,7 +6,7 @@ Promotion waits for the end of replay. That is fast where pages are in memory, a
 from typing import NamedTuple
 
 from pgctl.model.lsn import Lsn, lag
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 STEP = 64 * 1024**2
 """Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
@@ -33,7 +33,7 @@ def steps(reached: Lsn | None, replayed: Lsn | None) -> int:
 
 def forecast(size: int) -> str:
     """The time to replay `size` bytes, in words."""
-    return f"{show_seconds(size / FAST)} to {show_seconds(size / SLOW)}"
+    return f"{show_duration(size / FAST)} to {show_duration(size / SLOW)}"
 
 
 class Sample(NamedTuple):

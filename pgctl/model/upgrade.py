@@ -3,7 +3,7 @@
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
 IN_PLACE, LIVE = "in place", "live"
 BACK = "back"
@@ -60,7 +60,7 @@ class UpgradeProgress(NamedTuple):
             self.phase,
             f"{self.tables} of {self.tables_total} tables" if self.tables_total else "",
             f"{show_bytes(self.bytes)} of {show_bytes(self.bytes_total)}" if self.bytes_total else "",
-            f"about {show_seconds(self.seconds_left)} left" if self.seconds_left else "",
+            f"about {show_duration(self.seconds_left)} left" if self.seconds_left else "",
         )
         return ", ".join(filter(None, parts))
 

@@ -12,7 +12,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 SILENT_AFTER = 6.0
 """Seconds without an answer after which the link counts as broken: two exchanges have failed by then."""
@@ -94,7 +94,7 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
     if lag is None:
         return "the lag of the standby cluster is not known yet"
     if lag.seconds > MOST_LAG:
-        return f"the standby cluster is {show_seconds(lag.seconds)} behind"
+        return f"the standby cluster is {show_duration(lag.seconds)} behind"
     standby = link.partner if pair.is_primary else link.own
     untried = hazards.untried(_as_status(standby))
     return None if allow_hazard else hazard(pair, link) or (untried and f"{standby.member} {untried}")

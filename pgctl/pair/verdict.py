@@ -10,7 +10,7 @@ from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import readiness
-from pgctl.primitives.units import show_bytes, show_moment, show_seconds, show_span
+from pgctl.primitives.units import show_bytes, show_duration, show_moment
 from pgctl.verdict.checks import Check, Extension, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity
 
@@ -79,7 +79,7 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
     check = f"check the hosts of {pair.partner} and the network between the sites"
     lost = "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
     yield Fact(
-        f"no member of {pair.partner} has answered for {show_span(link.silent_for)}",
+        f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
         link.failure or "no answer in time",
         f"{check}. {lost}",
         follows=(("pair-waits", ""),),
@@ -98,7 +98,7 @@ def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]
     elif lag is not None and lag.seconds > _FAR_BEHIND:
         evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
         remedy = "check the bandwidth between the sites, and the disk of its leader"
-        problem = f"the standby cluster {name} is {show_span(lag.seconds)} behind"
+        problem = f"the standby cluster {name} is {show_duration(lag.seconds)} behind"
         yield Fact(problem, evidence, remedy, follows=(("remote-primary", ""),))
 
 
@@ -163,10 +163,10 @@ def _partner_line(pair: Pair, link: Link | None) -> str:
         return f"{pair.partner}; the leader has not said how that is"
     if link.partner is None or readiness.is_broken(link):
         declared = ", and is declared lost" if pair.partner_lost else ""
-        return f"{pair.partner}, which has not answered for {show_span(link.silent_for)}{declared}"
+        return f"{pair.partner}, which has not answered for {show_duration(link.silent_for)}{declared}"
     state = f"{pair.partner}, {link.partner.running} of {len(link.partner.members)} members"
     if (lag := readiness.lag_of(link)) is not None:
-        state += f", {show_seconds(lag.seconds)} behind" if pair.is_primary else f", {show_seconds(lag.seconds)} ahead"
+        state += f", {show_duration(lag.seconds)} behind" if pair.is_primary else f", {show_duration(lag.seconds)} ahead"
     obstacle = readiness.switch_obstacle(pair, link)
     return f"{state}; {'ready for a switchover' if obstacle is None else f'no switchover now: {obstacle}'}"
 
@@ -180,10 +180,10 @@ def at_risk(scope: str, pair: Pair, link: Link) -> str:
     if lag is None:
         return f"unknown, because {pair.partner} has reported no position"
     if readiness.is_broken(link):
-        return f"losing {site} could lose the commits of the last {show_span(max(lag.missing_seconds, link.silent_for))}"
+        return f"losing {site} could lose the commits of the last {show_duration(max(lag.missing_seconds, link.silent_for))}"
     if not lag.missing_size:
         return f"losing {site} would lose only the commits that are on their way"
-    amount = f"{show_seconds(lag.missing_seconds)} of commits ({show_bytes(lag.missing_size)} of WAL)"
+    amount = f"{show_duration(lag.missing_seconds)} of commits ({show_bytes(lag.missing_size)} of WAL)"
     return f"losing {site} would lose {amount}"
 
 

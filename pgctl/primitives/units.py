@@ -193,28 +193,17 @@ def show_list(names: Sequence[str]) -> str:
     return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
 
 
-def show_span(seconds: float) -> str:
-    """A rounded duration in a sentence: `40 s`, `4 min`, `3 days`."""
-    for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
-        if seconds < limit:
-            return f"{max(0, round(seconds / size))} {unit}"
-    return f"{round(seconds / 86400)} days"
+def show_duration(seconds: float, *, compact: bool = False) -> str:
+    """Returns a rounded duration, such as `0.04 s`, `0.3 s`, `27 s`, `4 min` or `3 days`.
 
-
-def show_duration(seconds: float) -> str:
-    """A measured duration in a sentence: `0.04 s`, `0.3 s`, `27 s`, `4 min`."""
-    if seconds >= 9.95:
-        return show_span(seconds)
-    return f"{round(seconds, 2 if seconds < 0.1 else 1):g} s"
-
-
-def show_seconds(duration: float) -> str:
-    """A duration for people: `0.3s`, `27s`, `4min`, `2.5h`."""
-    for limit, unit, size in ((120.0, "s", 1.0), (7200.0, "min", 60.0), (172800.0, "h", 3600.0)):
-        if abs(duration) < limit:
-            scaled = duration / size
-            return f"{scaled:.0f}{unit}" if scaled >= 10 or scaled == round(scaled) else f"{scaled:.1f}{unit}"
-    return f"{duration / 86400.0:.1f}d"
+    The `compact` form, such as `27s`, is for what programs read too: the fields of a log line, and the cells of TSV.
+    """
+    unit = "s" if seconds < 120 else "min" if seconds < 7200 else "h" if seconds < 172800 else "d"
+    amount = max(0.0, seconds) / _TIME[unit]
+    if compact:
+        return f"{round(amount, 1 if amount < 10 else 0):g}{unit}"
+    decimals = 2 if seconds < 0.1 else 1 if seconds < 10 else 0
+    return f"{round(amount, decimals):g} {'days' if unit == 'd' else unit}"
 
 
 def show_moment(moment: datetime) -> str:

@@ -22,7 +22,7 @@ from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
-from pgctl.primitives.units import Seconds, Wall, show_seconds
+from pgctl.primitives.units import Seconds, Wall, show_duration
 from pgctl.setup import ca, configuration, host
 from pgctl.setup.facts import Needs
 from pgctl.setup.steps import File
@@ -252,7 +252,7 @@ def layout_of(own: Configuration) -> Layout:
 def _clocks(name: str, apart: float) -> str:
     way = "ahead of" if apart > 0 else "behind"
     return (
-        f"the clock of {name} is {show_seconds(Seconds(abs(apart)))} {way} that of the cluster: set the one that is "
+        f"the clock of {name} is {show_duration(Seconds(abs(apart)))} {way} that of the cluster: set the one that is "
         "wrong, for example by `timedatectl set-ntp true`, and try again"
     )
 

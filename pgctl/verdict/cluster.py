@@ -22,7 +22,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.quotes import Quote, Subject
 from pgctl.model.trials import Trial
 from pgctl.model.values import pair as pair_setting
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
 
@@ -160,7 +160,7 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
 def _kept_slot(cluster: Cluster, name: str) -> str:
     if slot_name(name) not in cluster.status.retain_slots:
         return ""
-    return f" (its slot is kept for {show_seconds(cluster.settings.member_slots_ttl)} after that)"
+    return f" (its slot is kept for {show_duration(cluster.settings.member_slots_ttl)} after that)"
 
 
 def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:

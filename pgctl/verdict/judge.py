@@ -13,7 +13,7 @@ from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_seconds, show_span
+from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import checks, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
@@ -189,7 +189,7 @@ def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
         serves = "accepts writes" if draft.writes.work else "runs"
         return f"{role} {name} {serves}, but {_most_urgent_problem(draft)}."
     since = leader_since(reading.known, leader.name) if reading.known and leader else None
-    duration = f" for {show_span((reading.now - since).total_seconds())}" if since else ""
+    duration = f" for {show_duration((reading.now - since).total_seconds())}" if since else ""
     timeline = f", timeline {leader.timeline}" if leader and leader.timeline else ""
     return f"{role} {name}{duration}{timeline}."
 
@@ -340,7 +340,7 @@ def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
         return ()
     if obstacle := fast_failover.obstacle(cluster):
         return (("Fast failover", f"not in effect: {obstacle}"),)
-    return (("Fast failover", f"in effect, after {show_seconds(cluster.settings.silence)} of silence"),)
+    return (("Fast failover", f"in effect, after {show_duration(cluster.settings.silence)} of silence"),)
 
 
 def _dcs_line(reading: Reading) -> tuple[tuple[str, str], ...]:

@@ -10,7 +10,7 @@ from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_moment, show_seconds, show_version
+from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
 
 APART = 5.0
@@ -89,7 +89,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Fact]:
     if read_has_failed and leader.dcs_unseen_for > cluster.settings.loop_wait:
         yield Fact(
             f"the leader {leader.name} cannot reach the DCS",
-            f"its agent last read the DCS {show_seconds(leader.dcs_unseen_for)} ago",
+            f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",
             f"check the network between {leader.name} and the servers of the DCS",
             leader.name,
         )
@@ -109,7 +109,7 @@ def clocks(reading: Reading) -> Iterator[Fact]:
         if abs(seconds - usual) > APART:
             word = "ahead" if seconds > usual else "behind"
             yield Fact(
-                f"the clock of {name} is {show_seconds(abs(seconds - usual))} {word}",
+                f"the clock of {name} is {show_duration(abs(seconds - usual))} {word}",
                 f"compared with {', '.join(other for other in ahead if abs(ahead[other] - usual) <= APART)}",
                 "run `timedatectl set-ntp true` on that host",
                 name if name in reading.by_name else "",

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pgctl.model import serving
 from pgctl.model.serving import Cause, Holder, Wraparound
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import members
 from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
@@ -26,7 +26,7 @@ def probes(reading: Reading) -> Iterator[Fact]:
         if answer.probe_failure:
             yield Fact(
                 f"{answer.name} runs but does not serve clients",
-                f"for {show_seconds(json_values.seconds(probe.get('for_s')) or 0)}: {json_values.text(probe.get('why'))}",
+                f"for {show_duration(json_values.seconds(probe.get('for_s')) or 0)}: {json_values.text(probe.get('why'))}",
                 _FIXES.get(answer.probe_failure, reading.command("explain", answer.name)),
                 answer.name,
             )
@@ -73,7 +73,7 @@ def filling_disks(reading: Reading) -> Iterator[Fact]:
             if left is not None and left < SOON:
                 free = show_bytes(json_values.number(sizes.get("free")))
                 yield Fact(
-                    f"the disk of {answer.name} for its {place} will be full in about {show_seconds(left)}",
+                    f"the disk of {answer.name} for its {place} will be full in about {show_duration(left)}",
                     f"{free} are free, and the free space has been shrinking for ten minutes or more",
                     members.disk_fix(reading, answer.name, place),
                     answer.name,

@@ -88,7 +88,7 @@ def test_a_session_shorter_than_the_agent_allows_is_made_as_long_as_it_must(
         assert isinstance(renewed, Applied)
         assert [session["TTL"] for session in sessions(strict)] == ["30.0s"]
         said = [record.getMessage() for record in caplog.records if record.name.startswith("pgctl")]
-        assert said == ["Consul allows no session of 20s: 30s is used, so a lost leader is replaced after up to 60s"]
+        assert said == ["Consul allows no session of 20 s: 30 s is used, so a lost leader is replaced after up to 60 s"]
 
 
 def test_what_others_see_of_a_session(server: Consul, opened: Open) -> None:
@@ -418,7 +418,7 @@ def test_without_the_right_to_a_node_of_their_own_sessions_end_with_the_agent_an
     believed, taken = believed_and_taken(holder, other, Seconds(6), deregister)
     assert taken >= believed
     (said,) = [record.getMessage() for record in caplog.records if record.name.startswith("pgctl")]
-    assert "(Permission denied)" in said and "after up to 10s" in said and 'node "pgctl-sessions"' in said
+    assert "(Permission denied)" in said and "after up to 10 s" in said and 'node "pgctl-sessions"' in said
 
 
 @pytest.mark.parametrize("consistency", ["default", "consistent", "stale"])

@@ -236,7 +236,7 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
     cluster.query(candidate, "CREATE TABLE more AS SELECT generate_series(1, 50000)")
     cluster.wait("it is far behind", lambda: health.lag(cluster.read(), cluster.member(delayed)) > 1 << 20)
     cluster.wait("there is no problem", lambda: cluster.pgctl("list", "--check").returncode == 0)
-    assert f"{delayed}: it is delayed by 60min" in cluster.pgctl("list").stdout
+    assert f"{delayed}: it is delayed by 60 min" in cluster.pgctl("list").stdout
     assert cluster.query(delayed, "SELECT id FROM precious") == [(1,)]
     delay("0")
     cluster.wait_healthy()

@@ -17,7 +17,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import holdups, restarts, states
 from pgctl.model.member import ScheduledRestart, Stage, State
-from pgctl.primitives.units import Instant, show_span
+from pgctl.primitives.units import Instant, show_duration
 
 
 class Waiting(NamedTuple):
@@ -58,7 +58,7 @@ def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bo
     """
     settings = view.settings
     if seen.longest_gap > max(settings.ttl / 2, scheduled_restart.STALE * settings.loop_wait):
-        return Dropped(f"its agent did not read the DCS for {show_span(seen.longest_gap)}")
+        return Dropped(f"its agent did not read the DCS for {show_duration(seen.longest_gap)}")
     if not was_read(view):
         return None
     if (why := _reason_to_stop(restart, view, seen)) is not None:
@@ -89,7 +89,7 @@ def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: Waiting) ->
         return "maintenance mode is on"
     waited = view.since(seen.progressed_at)
     if waited > holdups.longest_restart(settings, restart.timeout or settings.primary_start_timeout):
-        return f"its turn did not come for {show_span(waited)}"
+        return f"its turn did not come for {show_duration(waited)}"
     return None
 
 

@@ -26,7 +26,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import explained
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, show_duration
 
 FILE, SIZE = "promise", 512
 _MAGIC = b"pgpromi1"
@@ -110,7 +110,7 @@ class SharedPromise:
         with self._lock:
             promise = self._promise
             if promise is not None and promise.ping is not None and now < promise.until:
-                return f"promised to {promise.ping.name} for {promise.until - now:.1f}s more"
+                return f"promised to {promise.ping.name} for {show_duration(promise.until - now)} more"
             self._attempting = True
             return None
 

@@ -20,7 +20,7 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.threads import Call, Pool
-from pgctl.primitives.units import Instant, Seconds, show_seconds
+from pgctl.primitives.units import Instant, Seconds, show_duration
 
 log = logging.getLogger(__name__)
 
@@ -131,7 +131,7 @@ class Jobs:
             log.info(
                 "%s done  took=%s%s",
                 job.name,
-                show_seconds(self._clock.now() - begun),
+                show_duration(self._clock.now() - begun, compact=True),
                 f" {message}" if message != job.name else "",
             )
         except PgctlError as error:

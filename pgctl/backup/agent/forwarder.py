@@ -15,7 +15,7 @@ from pgctl.ha.types.view import View, was_read
 from pgctl.model.backup import Ordinal
 from pgctl.model.server import Phase
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
-from pgctl.primitives.units import Backoff, show_count, show_span
+from pgctl.primitives.units import Backoff, show_count, show_duration
 
 log = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ class Forwarder:
         now = self._clock.now()
         if now - self._complete_at > _BEHIND_AFTER and now - self._reported_at > _REPORT_EVERY:
             self._reported_at = now
-            text = f"it lacks the WAL of at least the last {show_span(now - self._complete_at)}: {why}"
+            text = f"it lacks the WAL of at least the last {show_duration(now - self._complete_at)}: {why}"
             log.warning("%s", self._handle.ordinal.about(text))
             self._publish(text)
 

@@ -18,7 +18,7 @@ from pgctl.model.backup import INCREMENTAL, RESTORE_TEST, Ordinal, RepositorySta
 from pgctl.model.server import Phase
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
-from pgctl.primitives.units import show_seconds, show_span
+from pgctl.primitives.units import show_duration
 
 log = logging.getLogger(__name__)
 
@@ -197,7 +197,7 @@ class Runs:
         if run.error:
             log.error("%s: %s", about(f"the {what} did not succeed"), run.error)
         else:
-            log.info("%s  took=%s", about(f"the {what} is done"), show_seconds(run.duration))
+            log.info("%s  took=%s", about(f"the {what} is done"), show_duration(run.duration, compact=True))
 
 
 class _Watch:
@@ -224,7 +224,7 @@ class _Watch:
     def _cancelled(self) -> bool:
         handle, view = self._handle, self._handle.view()
         if (silent := self._clock.now() - self._shown_at) > schedule.GIVEN_UP_AFTER:
-            self.given_up = f"it made no progress for {show_span(silent)}"
+            self.given_up = f"it made no progress for {show_duration(silent)}"
         elif was_read(view) and is_primary(view) and self._is_in_the_way(view):
             self.given_up = handle.state(view).repository_error
         taken_over = was_read(view) and self._run.kind == RESTORE_TEST and self._has_lost_claim(handle.state(view))

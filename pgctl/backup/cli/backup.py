@@ -15,7 +15,7 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.primitives.units import Wall, show_bytes, show_seconds
+from pgctl.primitives.units import Wall, show_bytes, show_duration
 
 _no_wait = click.option("--no-wait", is_flag=True, help="Return once it is requested.")
 
@@ -104,8 +104,8 @@ def _summary(state: RepositoryState, ordinal: Ordinal) -> Iterator[tuple[str, st
     yield "Restorable", "unknown" if state.repository_error else period if state.restorable_from else "nothing"
     if state.restore_options:
         yield "Without pgctl", f"`pgbackrest restore` needs {state.restore_options}"
-    yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_seconds(last.duration)}" if last else "none"
-    result = "failed" if test is None or test.error else f"passed, took {show_seconds(test.duration)}"
+    yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_duration(last.duration)}" if last else "none"
+    result = "failed" if test is None or test.error else f"passed, took {show_duration(test.duration)}"
     yield "Last restore test", f"{_time(test.ended)} on {test.member}, {result}" if test else "none"
     for run in filter(None, (state.running, state.testing)):
         yield "Running", f"{runs.title(run)} on {run.member} since {_time(run.started)}, {run.progress or 'starting'}"
@@ -117,7 +117,7 @@ def _table(listed: Sequence[Run]) -> Table:
             run.label,
             run.kind,
             _time(run.ended) or "",
-            show_seconds(run.duration) if run.started else "",
+            show_duration(run.duration, compact=True) if run.started else "",
             show_bytes(run.size),
         )
         for run in listed

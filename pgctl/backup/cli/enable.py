@@ -24,7 +24,7 @@ from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
-from pgctl.primitives.units import parse_duration, show_span
+from pgctl.primitives.units import parse_duration, show_duration
 from pgctl.rest.operation import Operation
 
 _APPLIED_WITHIN = 60.0
@@ -106,7 +106,7 @@ def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
     except ValueError as error:
         raise UsageError(problem, detail=str(error), hint=hint) from None
     if setting.minimum is not None and seconds < setting.minimum:
-        detail = f"it means {show_span(seconds)}, and the least is {show_span(setting.minimum)}"
+        detail = f"it means {show_duration(seconds)}, and the least is {show_duration(setting.minimum)}"
         raise UsageError(problem, detail=detail, hint=hint)
     patch: dict[str, object] = {setting.name: round(seconds)}
     if errors := settings.errors(patch):

@@ -23,7 +23,7 @@ from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
-from pgctl.primitives.units import Wall, show_bytes, show_count, show_seconds
+from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
 
 
 class RecoveryPlan(NamedTuple):
@@ -158,7 +158,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
         replaced = "beside its running server" if member.name == leader else "in place of its present data"
         steps = [
-            f"{member.name} gets the data of {at} ({show_seconds(plan.ago)} ago), {replaced}:",
+            f"{member.name} gets the data of {at} ({show_duration(plan.ago)} ago), {replaced}:",
             f"  backup  {plan.backup.label} of {_local(plan.backup.ended)}{size}, in {plan.archive}",
             f"  WAL     about {show_bytes(plan.wal)} from the archive",
         ]

@@ -13,7 +13,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.model.backup import RESTORE_TEST, Ordinal, Run
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -96,7 +96,7 @@ def _show(context: CommandContext, run: Run) -> None:
 
 def describe(run: Run) -> str:
     """The line for a run that has succeeded."""
-    size, took = show_bytes(run.size), show_seconds(run.duration)
+    size, took = show_bytes(run.size), show_duration(run.duration)
     if run.kind == RESTORE_TEST:
         return f"The backup {run.label} ({size}) was restored, recovered and checked on {run.member} in {took}."
     return f"The {title(run)} {run.label} of {size} took {took}."

@@ -38,7 +38,7 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import reserved_timelines, segments, timeline_history
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.threads import Call
-from pgctl.primitives.units import Seconds, show_bytes, show_moment, show_seconds
+from pgctl.primitives.units import Seconds, show_bytes, show_duration, show_moment
 
 log = logging.getLogger(__name__)
 
@@ -169,7 +169,7 @@ def _fetch(tool: PgBackRest, path: Path) -> None:
                 size = latest
                 deadline = instance.after(SILENT_AFTER)
         if instance.clock.now() >= deadline:
-            raise ServerError("the repository does not answer", detail=f"not within {show_seconds(SILENT_AFTER)}")
+            raise ServerError("the repository does not answer", detail=f"not within {show_duration(SILENT_AFTER)}")
         return instance.cancelled()
 
     replace(tool, instance=replace(instance, cancelled=cancelled)).fetch_wal(path.name, path)

@@ -30,7 +30,7 @@ from pgctl.postgresql.operations import login
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import show_bytes, show_count, show_seconds
+from pgctl.primitives.units import show_bytes, show_count, show_duration
 
 _SQL_WITHIN = 10.0
 _STALLED_AFTER = 90.0
@@ -342,9 +342,9 @@ def backlog_error(instance: Instance, waiting: Mapping[str, float]) -> str:
     age = instance.clock.wall() - min(waiting.values(), default=math.inf)
     if age < _STALLED_AFTER:
         return ""
-    text = f"WAL has not been archived for {show_seconds(age)}: {show_count(len(waiting), 'file')} waiting"
+    text = f"WAL has not been archived for {show_duration(age)}: {show_count(len(waiting), 'file')} waiting"
     with suppress(OSError):
         size = len(waiting) * (instance.wal_dir / max(waiting)).stat().st_size
         free = shutil.disk_usage(instance.wal_dir).free
-        text += f" ({show_bytes(size)}). At this rate the disk is full in {show_seconds(free / max(size, 1) * age)}"
+        text += f" ({show_bytes(size)}). At this rate the disk is full in {show_duration(free / max(size, 1) * age)}"
     return text

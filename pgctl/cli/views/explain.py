@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 Explanation = Mapping[str, object]
 
@@ -28,7 +28,7 @@ def summary(explanations: Sequence[Explanation]) -> tuple[str, ...]:
 
 def _without_leader(explanations: Sequence[Explanation], answered: Sequence[Explanation]) -> list[str]:
     longest = max((json_values.seconds(explanation.get("leaderless_s")) or 0.0 for explanation in answered), default=0.0)
-    since = f", for {show_seconds(longest)}" if longest else ""
+    since = f", for {show_duration(longest)}" if longest else ""
     former = {text(explanation, "former_leader") for explanation in answered}
     silent = sorted(former - {str(explanation["name"]) for explanation in explanations} - {""})
     gone = "".join(f" {name} was the last leader, and is unreachable." for name in silent)
@@ -48,9 +48,9 @@ def text(explanation: Explanation, key: str) -> str:
     return str(explanation.get(key) or "")
 
 
-def duration(explanation: Explanation, key: str) -> str:
+def duration(explanation: Explanation, key: str, *, compact: bool = False) -> str:
     value = json_values.seconds(explanation.get(key))
-    return "" if value is None else show_seconds(value)
+    return "" if value is None else show_duration(value, compact=compact)
 
 
 def listed(explanation: Explanation, key: str) -> str:

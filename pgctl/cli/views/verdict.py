@@ -9,7 +9,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape
-from pgctl.primitives.units import show_bytes, show_count, show_seconds
+from pgctl.primitives.units import show_bytes, show_count, show_duration
 from pgctl.verdict import judge
 from pgctl.verdict.checks import Finding
 from pgctl.verdict.judge import Level, Verdict
@@ -91,7 +91,7 @@ def fixes(findings: Iterable[Finding]) -> list[str]:
 def _lag(line: MemberLine) -> str:
     if not line.lag_bytes:
         return "" if line.lag_bytes is None else "0"
-    return show_bytes(line.lag_bytes) + (f", {show_seconds(line.lag_seconds)}" if line.lag_seconds else "")
+    return show_bytes(line.lag_bytes) + (f", {show_duration(line.lag_seconds)}" if line.lag_seconds else "")
 
 
 def nagios(level: Level, text: str, found: Iterable[MemberLine] = ()) -> str:

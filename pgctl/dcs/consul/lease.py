@@ -10,7 +10,7 @@ from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.lease_turn import Grant, GrantedLease
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
-from pgctl.primitives.units import Instant, Seconds, show_seconds
+from pgctl.primitives.units import Instant, Seconds, show_duration
 
 NODE = "pgctl-sessions"
 """The catalog node that holds the sessions. It has no agent, so no agent can remove it."""
@@ -57,7 +57,7 @@ class ConsulLease(GrantedLease[Sessions]):
 
     def _replaced_after(self, ttl: Seconds, *, tied: bool) -> str:
         """The longest time until a lost leader's key is free."""
-        return show_seconds(_WAITS * self._session_ttl(ttl, tied=tied) + (self._lasting(ttl, tied=True) if tied else 0.0))
+        return show_duration(_WAITS * self._session_ttl(ttl, tied=tied) + (self._lasting(ttl, tied=True) if tied else 0.0))
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Sessions]:
         """Creates a free session if Consul allows it, or else a tied one. A denial is logged once, and is final."""
@@ -115,8 +115,8 @@ class ConsulLease(GrantedLease[Sessions]):
         wanted, self._bounds = self._session_ttl(ttl, tied=tied), bounds
         _LOG.warning(
             "Consul allows no session of %s: %s is used, so a lost leader is replaced after up to %s",
-            show_seconds(wanted),
-            show_seconds(self._session_ttl(ttl, tied=tied)),
+            show_duration(wanted),
+            show_duration(self._session_ttl(ttl, tied=tied)),
             self._replaced_after(ttl, tied=tied),
         )
 

@@ -18,6 +18,7 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.member import slot_name
 from pgctl.model.server_config import LogicalPlan, SlotPlan
+from pgctl.primitives.units import show_duration
 
 
 def stay_primary(view: View) -> Plan:
@@ -74,5 +75,5 @@ def report_promise(view: ReadView) -> Plan:
     held = [peer.name for peer in view.peers or () if peer.failsafe]
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     left = failsafe.promise_left(view)
-    reason = f"{leader or 'before this start'}, for {left:.1f}s more" if left else f"{', '.join(held)} says so"
+    reason = f"{leader or 'before this start'}, for {show_duration(left)} more" if left else f"{', '.join(held)} says so"
     return replace(reconcile.following(view), reason=reason, wake_in=lead_actions.SOON)

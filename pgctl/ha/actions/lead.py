@@ -44,7 +44,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
 from pgctl.primitives.errors import split_hint
-from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.primitives.units import show_bytes, show_duration
 
 SOON = 0.5
 """Seconds until the next cycle while the agent waits for something that sends no event."""
@@ -70,7 +70,7 @@ def wait_for_retry(view: View) -> Plan:
     retries = view.recall(Retries)
     left = max(0.05, retries.retry_at - view.now)
     failure = split_hint(retries.last_failure)[0]  # the hint is among the member's problems
-    return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
+    return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {show_duration(left)}")
 
 
 # --- the leader lock ---------------------------------------------------------------------------------------------------
@@ -271,7 +271,9 @@ def stop_stuck(view: ReadView) -> Plan:
     """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may take over."""
     plan = stop_now(view)
     if view.server.phase is Phase.STOPPING:
-        return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.recall(Progress).hung_since))}")
+        return replace(
+            plan, reason=f"it has been stopping for {show_duration(view.since(view.recall(Progress).hung_since))}"
+        )
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan
     reason = giving_way.why_give_way(view) or view.recall(Retries).last_failure

@@ -29,7 +29,7 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server_config import StopMode
 from pgctl.model.sync import SyncState
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 STAND_DOWN_WITHIN = 300.0
 """Seconds for the shutdown of a primary whose cluster becomes a standby cluster. No client waits for writes."""
@@ -114,7 +114,7 @@ def wait_for_remote(view: ReadView) -> Plan:
     """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
     for_how_long, plan = view.since(view.recall(Progress).remote_lost_since), keep(view)
     plan = replace(plan, wake_in=1.0 if for_how_long < EAGER else plan.wake_in)
-    return replace(plan, reason=f"{_address(view)}, for {show_seconds(for_how_long)}: {_why_not_streaming(view)}")
+    return replace(plan, reason=f"{_address(view)}, for {show_duration(for_how_long)}: {_why_not_streaming(view)}")
 
 
 def _lacks_wal(view: View) -> str | None:

@@ -8,7 +8,7 @@ from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import states
 from pgctl.model.member import Member, Role, State
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 
 BOOTSTRAP_STATES = (
     State.INITIALIZING,
@@ -65,7 +65,7 @@ def why_no_bootstrap(view: ReadView) -> str | None:
         return _show_members_with_data(view)
     left = _record_expected(view)
     return (
-        f"the DCS has lost this cluster, and a member may still record it: for {show_seconds(left)} more" if left else None
+        f"the DCS has lost this cluster, and a member may still record it: for {show_duration(left)} more" if left else None
     )
 
 
@@ -91,8 +91,8 @@ def _show_bootstrapping_members(view: ReadView) -> str:
     members = _bootstrapping_members(view)
     if members or seen is None:
         return ", ".join(f"{each.name} {states.predicate(each.state)}" for each in members)
-    waited = show_seconds(view.now - seen[1])
-    patience = show_seconds(2 * view.settings.ttl)
+    waited = show_duration(view.now - seen[1])
+    patience = show_duration(2 * view.settings.ttl)
     return f"no member has worked on it for {waited}, of {patience} to wait"
 
 

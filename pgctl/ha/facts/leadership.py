@@ -28,7 +28,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import replay
 from pgctl.model.election import Blocker
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 
 def _show_request(view: ReadView) -> str:
@@ -40,10 +40,10 @@ def _show_request(view: ReadView) -> str:
         return f"the time of the request cannot be read: {request.schedule_error}"
     left = failover_requests.wait_for(view)
     if left > 0:
-        return f"the switchover that is requested is due in {show_seconds(left)}"
+        return f"the switchover that is requested is due in {show_duration(left)}"
     what = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
     grace_is_over = vacancy.duration(view) > failover_requests.GRACE
-    return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if grace_is_over else what
+    return f"{what}, which has had its {show_duration(failover_requests.GRACE)}" if grace_is_over else what
 
 
 def _show_timelines(view: ReadView) -> str:

@@ -24,7 +24,7 @@ from pgctl.model import health, sync_eligibility
 from pgctl.model.data_assessment import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.primitives.units import Backoff, show_seconds
+from pgctl.primitives.units import Backoff, show_duration
 
 MAX_REBUILDS = 3
 MAX_REWINDS = 3
@@ -60,7 +60,7 @@ def show_leader(view: View) -> str:
 def show_lease(view: View) -> str:
     if not view.lease.held:
         return f"this agent holds no lease, and {show_leader(view)}"
-    return f"it lasts {show_seconds(view.lease.left(view.now))} more"
+    return f"it lasts {show_duration(view.lease.left(view.now))} more"
 
 
 def show_control(view: View) -> str:
@@ -75,7 +75,7 @@ def show_start_failures(view: View) -> str:
 
 def show_unresponsive(view: View) -> str:
     since = view.recall(Progress).hung_since
-    return show_phase(view) if since is None else f"it has been unresponsive for {show_seconds(view.now - since)} only"
+    return show_phase(view) if since is None else f"it has been unresponsive for {show_duration(view.now - since)} only"
 
 
 def show_divergence(view: View) -> str:

@@ -24,7 +24,7 @@ from pgctl.model.failover_outcome import Standing
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 RIVAL_GRACE = 3.0
 """Seconds that a member with more WAL has to acquire the leader lock, if this one is as good by `/sync`."""
@@ -141,7 +141,7 @@ def own_blocker(view: ReadView) -> Blocker | None:
     """Why this member may not take over in an automatic failover."""
     found = standing(view).blocker
     if found is None and (wait := backoff(view)) > 0:
-        return Blocker(Reason.WITHDRAWN, f"still gets WAL, and waits {show_seconds(wait)} more for primary_race_backoff")
+        return Blocker(Reason.WITHDRAWN, f"still gets WAL, and waits {show_duration(wait)} more for primary_race_backoff")
     return found
 
 

@@ -6,7 +6,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
 from pgctl.model import replay
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 
 def failover_is_better(view: ReadView) -> bool:
@@ -27,9 +27,9 @@ def why_give_way(view: ReadView) -> str | None:
     if retries.start_failures >= MAX_STARTS:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
     if len(crashes) >= CRASHES:
-        return f"it crashed {len(crashes)} times within {show_seconds(view.now - crashes[0])}"
+        return f"it crashed {len(crashes)} times within {show_duration(view.now - crashes[0])}"
     if crash_recovery.overdue(view):
-        return f"it is not up within {show_seconds(crash_recovery.allowance(view))}"
+        return f"it is not up within {show_duration(crash_recovery.allowance(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:

@@ -17,7 +17,7 @@ from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
-from pgctl.primitives.units import Instant, show_bytes, show_seconds
+from pgctl.primitives.units import Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"
 """In the request, and so in the event history."""
@@ -81,7 +81,7 @@ def why_not_now(view: ReadView) -> str | None:
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
     waited, needed = view.now - since, ELIGIBLE_FOR * view.settings.ttl
     if waited < needed:
-        return f"{member.name} has been eligible for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
+        return f"{member.name} has been eligible for {show_duration(waited)}, of {show_duration(needed)} to wait"
     if view.cluster.failover_request is not None:
         return "another request is open"
     if view.cluster.upgrade.keeper:

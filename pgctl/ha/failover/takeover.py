@@ -28,7 +28,7 @@ from pgctl.model.election import Assume, Election
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase, WalEnd
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 SYNCHRONOUS_WITHIN = 60.0
 """Seconds that a candidate which streams has to become synchronous. Clients write meanwhile, and load can make it slow."""
@@ -133,7 +133,7 @@ def refusal(view: ReadView) -> str | None:
     if view.peers is None or eligible(view, request) or catching_up(view, request):
         return None
     if _being_made_synchronous(view, request):
-        return f"{request.candidate} has not caught up with the primary's WAL within {show_seconds(waited)}"
+        return f"{request.candidate} has not caught up with the primary's WAL within {show_duration(waited)}"
     return f"no candidate is eligible: {explain(view, request)}"
 
 

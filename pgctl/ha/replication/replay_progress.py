@@ -16,7 +16,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model import replay
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 
 HANGS_AFTER = 20.0
 """Seconds."""
@@ -57,6 +57,6 @@ def problem(view: View) -> str | None:
     if at is None or not hangs(view):
         return None
     return (
-        f"its replay hangs at {lsns.show(at)}, for more than {show_seconds(HANGS_AFTER)} and with WAL at hand: "
+        f"its replay hangs at {lsns.show(at)}, for more than {show_duration(HANGS_AFTER)} and with WAL at hand: "
         "see what its startup process waits for in pg_stat_activity, and read the server's log"
     )

@@ -16,7 +16,7 @@ from pgctl.ha.types.effects import KillServer
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
 from pgctl.ha.types.view import ReadView, View
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 
 
 @fact("the server does not serve", "the server serves")
@@ -76,7 +76,7 @@ def lead_and_report(view: ReadView) -> Plan:
     plan = lead.lead(view)
     time_left = serving.time_left(view)
     if time_left > 0:
-        outlook = f"it has {show_seconds(time_left)} to recover"
+        outlook = f"it has {show_duration(time_left)} to recover"
         wake_in = min(time_left, 1.0, plan.wake_in or 1.0)
     else:
         no_failover = failovers_in_vain.sentence if failovers_in_vain(view) else leadership.candidate_available.why_not(view)

@@ -20,7 +20,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.sync import parse_sync_names
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 
 REMEMBERED = 300.0
 """A standby counts as slow for so many seconds afterwards, because without writes its slowness cannot be seen."""
@@ -127,7 +127,7 @@ def problem(view: View) -> str | None:
     slow = _needed(view, standbys(view) & view.recall(Confirmations).awaited.keys())
     if not slow:
         return None
-    limit = show_seconds(view.settings.maximum_delay_on_syncnode)
+    limit = show_duration(view.settings.maximum_delay_on_syncnode)
     return f"commits wait for {', '.join(sorted(slow))}, which took more than {limit} to confirm: check its disk and network"
 
 

@@ -16,7 +16,7 @@ from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import operations, readiness
 from pgctl.pair.operations import NewTerm, Switch
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
-from pgctl.primitives.units import Seconds, show_moment, show_seconds, show_span
+from pgctl.primitives.units import Seconds, show_duration, show_moment
 from pgctl.rest import schema
 from pgctl.rest.operation import A, Operation, Q
 
@@ -82,7 +82,7 @@ def _switch_steps(cluster: Cluster, link: Link, old: Report, new: Report) -> lis
     steps = [
         f"{old.member} will be stopped. {new.member} will be promoted once it has replayed all WAL, and {old.cluster} "
         f"will follow {new.cluster}.",
-        f"Writes will pause for a few seconds at most. {new.cluster} is {show_seconds(lag.seconds if lag else 0)} behind.",
+        f"Writes will pause for a few seconds at most. {new.cluster} is {show_duration(lag.seconds if lag else 0)} behind.",
         forecast.loss_with_all_wal(readiness.losses(old)),
     ]
     if cluster.settings.slots and cluster.scope == old.cluster:
@@ -185,7 +185,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost.",
             f"`pgctl switchover --to-cluster {scope}` loses nothing.",
         ]
-    silence = f"No member of {pair.partner} has answered for {show_span(link.silent_for)}."
+    silence = f"No member of {pair.partner} has answered for {show_duration(link.silent_for)}."
     if pair.is_primary and pair.step is not Step.TAKING_OVER:
         return [
             f"{silence} If it was promoted meanwhile, both clusters will accept writes.",

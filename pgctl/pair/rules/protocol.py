@@ -46,7 +46,7 @@ from pgctl.model.partner import Report
 from pgctl.model.server import Phase
 from pgctl.model.values.pair import Pair, Step, Term
 from pgctl.pair.rules import last_wal
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 
 IN_CONTACT_FOR = 5.0
 """Seconds for which the partner counts as reachable after it was heard."""
@@ -134,7 +134,7 @@ def _why_declined(view: ReadView, term: Term) -> str:
         return f"{scope} is in maintenance mode"
     if not view.leads:
         return f"{scope} had no leader"
-    return f"{view.me} did not replay the WAL up to {lsns.show(term.lsn)} within {show_seconds(ACCEPT_WITHIN)}"
+    return f"{view.me} did not replay the WAL up to {lsns.show(term.lsn)} within {show_duration(ACCEPT_WITHIN)}"
 
 
 def _while_stopping(view: ReadView, pair: Pair) -> Pair:

@@ -23,7 +23,7 @@ from pgctl.primitives import linux
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.threads import Call
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 
 log = logging.getLogger(__name__)
 
@@ -345,7 +345,7 @@ def stop(
         _send(fd, signal.SIGQUIT)
         if exited(fd, _AFTER_IMMEDIATE * 1000):
             return
-        log.error("the server did not end %s after the immediate stop: killing it", show_seconds(_AFTER_IMMEDIATE))
+        log.error("the server did not end %s after the immediate stop: killing it", show_duration(_AFTER_IMMEDIATE))
         kill_tree(instance, postmaster)
     finally:
         os.close(fd)

@@ -9,7 +9,7 @@ from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, poolers
 from pgctl.model.health import is_leading, is_streaming
 from pgctl.model.member import Member
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.primitives.units import show_bytes, show_seconds, show_version
+from pgctl.primitives.units import show_bytes, show_duration, show_version
 from pgctl.upgrade.cli import checks, hosts, rollback
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
@@ -30,7 +30,7 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     standbys = sorted(member.name for member in cluster.members if member.name != leader)
-    took = show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
+    took = show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
     steps = [
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
@@ -105,7 +105,7 @@ def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
 def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle], keep: bool = False) -> Forecast:
     """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` allows a rollback."""
     leader, parts = reading.leader, assign(cluster, reading)
-    first, took = parts.first or "A standby", show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
+    first, took = parts.first or "A standby", show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
     size = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
     others = [member for member in standbys(cluster) if member.name != parts.first]
     late = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))

@@ -25,7 +25,7 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
-from pgctl.primitives.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_duration
 from pgctl.upgrade.host_report import PLUGINS
 from pgctl.upgrade.postgresql import column_marks, empty_data, place, sessions, trial
 
@@ -115,7 +115,7 @@ class DataUpgrade:
                 begun = instance.clock.now()
                 place.mark(instance.data_dir, place.BEGUN)
                 new = self._run(until)
-                log.info("pg_upgrade done  took=%s", show_seconds(instance.clock.now() - begun))
+                log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - begun, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
                 _renew_slots(new)
                 place.carry_over(instance.data_dir.resolve(), new.data_dir)

@@ -215,7 +215,7 @@ def test_a_leader_whose_agent_was_just_started_takes_the_order_and_looks_first()
 
 def test_a_reading_that_is_too_old_is_said_to_be() -> None:
     old = replace(REPLICA, cluster_read_at=Instant(NOW - 60))
-    assert refusal("POST", "/switchover", SWITCH, old) == (503, "the DCS cannot be read: the last reading is 60s old")
+    assert refusal("POST", "/switchover", SWITCH, old) == (503, "the DCS cannot be read: the last reading is 60 s old")
 
 
 def test_who_waits_for_a_switchover_in_vain_is_told_that_it_may_still_happen() -> None:

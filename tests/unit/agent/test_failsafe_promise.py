@@ -34,7 +34,7 @@ def accept(cell: SharedPromise, seconds: float = 30.0, now: Instant = NOW) -> st
 def test_a_promise_keeps_the_key_from_being_asked_for_until_it_ends() -> None:
     own = cell()
     assert accept(own) is None
-    assert own.begin_attempt(NOW) == "promised to a for 30.0s more"
+    assert own.begin_attempt(NOW) == "promised to a for 30 s more"
     assert own.begin_attempt(Instant(NOW + 30)) is None
 
 

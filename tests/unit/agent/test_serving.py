@@ -53,7 +53,7 @@ def test_a_failure_is_reported_everywhere_after_a_third_of_the_timeout(server: S
     assert passed(young) == passed(after(server)) != left and not found(checks.probes, young)
     assert passed(old) == left
     assert member_key.problems(old.view) == ("it does not serve: its postmaster accepts no connections",)
-    assert [fact.evidence for fact in found(checks.probes, old)] == ["for 10s: its postmaster accepts no connections"]
+    assert [fact.evidence for fact in found(checks.probes, old)] == ["for 10 s: its postmaster accepts no connections"]
     assert status.status(old, NOW)["tags"] == {"nofailover": True}
 
 
@@ -102,7 +102,7 @@ def test_a_server_that_has_stopped_for_wraparound_is_good_for_reading() -> None:
 @pytest.mark.parametrize(
     ("free", "expected"),
     [
-        (range(110, 99, -1), ["the disk of a for its pg_wal will be full in about 100min"]),
+        (range(110, 99, -1), ["the disk of a for its pg_wal will be full in about 100 min"]),
         (range(109, 99, -1), []),
         ([200] * 7 + [100] * 4, []),
         ([100, 90, 80] * 10, []),

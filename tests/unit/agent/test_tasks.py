@@ -8,7 +8,7 @@ from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.cli.views import explain
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Backoff, show_seconds
+from pgctl.primitives.units import Backoff, show_duration
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, SteppedTasks, eventually, no_thread
 
@@ -57,7 +57,7 @@ def test_a_condition_that_keeps_changing_does_not_keep_a_task_from_running():
 def test_failures_back_off_are_logged_once_and_end_with_a_success(caplog):
     tasks = Timed(*[ServerError("no space")] * 4, 3, every=50, backoff=Backoff(10, 40))
     tasks.see(True, 90)
-    assert tasks.explained() == f"sweep failed {show_seconds(20)} ago, next in {show_seconds(20)}: no space"
+    assert tasks.explained() == f"sweep failed {show_duration(20)} ago, next in {show_duration(20)}: no space"
     tasks.see(True, 80)
     assert tasks.runs == [0, 10, 30, 70, 110, 113, 163]
     assert tasks.explained().startswith("sweep ran ")

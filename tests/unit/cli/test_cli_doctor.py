@@ -67,7 +67,7 @@ def test_what_list_check_reports_is_an_error(prod: FakeCluster) -> None:
     problems = [line.partition(": prod: ")[2] for line in prod.run("list", "--check").stderr.splitlines()]
     assert {rows["standby b"]["problem"], rows["standby gone"]["problem"]} == set(problems)
     assert "reinit" not in rows["standby b"]["remedy"]
-    assert "its slot is kept for 30min" in rows["standby gone"]["evidence"]
+    assert "its slot is kept for 30 min" in rows["standby gone"]["evidence"]
 
 
 def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCluster) -> None:
@@ -219,7 +219,7 @@ def test_clocks_apart() -> None:
     dates = {"a": "Tue, 01 Jan 2030 00:00:02 GMT", "b": "Tue, 01 Jan 2030 00:01:00 GMT", "c": "", "d": "soon"}
     told = tuple(PeerStatus(name, True, date=date, body={"role": "replica"}) for name, date in dates.items())
     (row,) = checks.findings(Reading("prod", NOW, answers=told))
-    assert (row.check, row.member, row.problem) == ("clock", "b", "the clock of b is 58s ahead")
+    assert (row.check, row.member, row.problem) == ("clock", "b", "the clock of b is 58 s ahead")
     assert row.evidence == "compared with this host, a"
 
 

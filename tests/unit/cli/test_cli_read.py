@@ -15,7 +15,7 @@ EXPLANATION = {
     "since_s": 90.0,
     "job": None,
     "passed_over": [
-        {"rule": "lead.10", "sentence": "take it over", "failed": "unclaimed", "because": "the lease lasts 3s more"}
+        {"rule": "lead.10", "sentence": "take it over", "failed": "unclaimed", "because": "the lease lasts 3 s more"}
     ],
 }
 
@@ -144,10 +144,10 @@ def test_explain(prod: FakeCluster) -> None:
     result = prod.run("explain")
     assert result.exit_code == 1
     assert "| lead.90 | all is well " in result.stdout
-    assert "b: clone for 3s: 12 MB" in result.stdout
+    assert "b: clone for 3 s: 12 MB" in result.stdout
     assert "runs Patroni" in result.stdout
     assert "lead.10" not in result.stdout
-    assert "the lease lasts 3s more" in prod.run("explain", "-v").stdout
+    assert "the lease lasts 3 s more" in prod.run("explain", "-v").stdout
     named = prod.run("explain", "a")
     assert named.exit_code == 0
     assert named.stdout.splitlines()[:2] == ["a  primary, running", "  rule    lead.90  all is well"]
@@ -155,7 +155,7 @@ def test_explain(prod: FakeCluster) -> None:
     verbose = prod.run("explain", "a", "-v")
     assert verbose.stdout.splitlines()[-2:] == [
         "    lead.10  take it over",
-        "      the lease lasts 3s more",
+        "      the lease lasts 3 s more",
     ]
 
 
@@ -176,7 +176,7 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
     lines = prod.run("explain").stdout.partition("\n\n")[2].splitlines()  # below the verdict
     assert (
         lines[0]
-        == "There is no leader, for 12s. z was the last leader, and is unreachable. Why each member is not promoted:"
+        == "There is no leader, for 12 s. z was the last leader, and is unreachable. Why each member is not promoted:"
     )
     assert lines[1].startswith("  a: ") and lines[1] != "  a: "
     assert lines[2] == "  b: this member may not acquire the leader lock (tagged nofailover)"

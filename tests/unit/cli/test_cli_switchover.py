@@ -322,7 +322,7 @@ def test_a_dry_run_forecasts_a_long_replay(prod: FakeCluster) -> None:
     expected = "b will first replay 750 MB of WAL, while writes continue.\n"
     assert result.exit_code == 0 and expected in result.stdout, result.stdout
     without_waiting = prod.run("failover", "--candidate", "b", "--dry-run").stdout
-    assert "Writes will pause for 7.9s to 79s, because b must replay 750 MB of WAL first.\n" in without_waiting
+    assert "Writes will pause for 7.9 s to 79 s, because b must replay 750 MB of WAL first.\n" in without_waiting
     assert "replay" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
     assert "replay" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
 

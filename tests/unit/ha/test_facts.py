@@ -52,7 +52,7 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
     [
         ("primary", "the server is not a primary: it runs as a standby"),
         ("leaderless", "the leader lock is not known to be free: a is the leader"),
-        ("lease_nearly_out", "the lease is not about to end: it lasts 20s more"),
+        ("lease_nearly_out", "the lease is not about to end: it lasts 20 s more"),
         (
             "outvoted",
             "no member that answers is ahead, and no vote is missing: c at 0/5000000, d is unreachable; here 0/5000060",

@@ -180,7 +180,7 @@ def test_a_standby_far_behind_in_replay_says_so(phase: Phase, megabytes: int, no
     at = 2 * 1024**3
     server = ServerState(phase, lsn=Lsn(at), replay_lsn=Lsn(at - megabytes * 1024**2))
     host = replace(HOST, tags=HOST.tags._replace(nofailover=nofailover))
-    text = "it has 745 MB of WAL to replay, and could accept writes only after that (7.8s to 78s)"
+    text = "it has 745 MB of WAL to replay, and could accept writes only after that (7.8 s to 78 s)"
     assert member_key.member(View(Instant(1000), Wall(1000), host, server, Cluster("prod"))).problems == (
         (text,) if told else ()
     )

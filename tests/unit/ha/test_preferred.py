@@ -73,7 +73,7 @@ def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
     broken = looked(view)
     assert preferred.why_not_now(broken) == why
     again = looked(replace(leading(), memory=broken.memory, now=Instant(1001.0)))
-    assert preferred.why_not_now(again) == "b has been eligible for 0s, of 5min to wait"
+    assert preferred.why_not_now(again) == "b has been eligible for 0 s, of 5 min to wait"
 
 
 def test_the_leader_lock_does_not_return_again_and_again() -> None:

@@ -22,8 +22,8 @@ def said(*, kinds=("etcd3",) * 3, standbys=("b",), local_commits="", **settings)
 @pytest.mark.parametrize(
     ("given", "expected"),
     [
-        ({}, "in effect, after 1.5s of silence"),
-        ({"host_silence_timeout": 0.2}, "in effect, after 1s of silence"),
+        ({}, "in effect, after 1.5 s of silence"),
+        ({"host_silence_timeout": 0.2}, "in effect, after 1 s of silence"),
         ({"fast_failover": False}, None),
         ({"host_silence_timeout": 0}, "not in effect: host_silence_timeout is 0"),
         ({"pause": True}, "not in effect: the cluster is in maintenance mode"),

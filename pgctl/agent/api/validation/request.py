@@ -9,7 +9,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import RequestRefused
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_duration
 from pgctl.rest import bodies
 from pgctl.rest.operation import NO_BODY, Operation
 
@@ -63,6 +63,6 @@ def cluster_of(change: ChangeRequest[Any]) -> Cluster:
     cluster = api_status.known_cluster(change.snapshot, change.now)
     if cluster is None:
         read_at = change.snapshot.cluster_read_at
-        old = "no reading yet" if read_at is None else f"the last reading is {show_seconds(change.now - read_at)} old"
+        old = "no reading yet" if read_at is None else f"the last reading is {show_duration(change.now - read_at)} old"
         raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.dcs_problem or old))
     return cluster

@@ -11,7 +11,7 @@ from pgctl.model import holdups, replay
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.replay import CatchUp, Sample
 from pgctl.primitives.errors import NotBegun, ServerError
-from pgctl.primitives.units import Seconds, show_bytes, show_seconds
+from pgctl.primitives.units import Seconds, show_bytes, show_duration
 
 log = logging.getLogger(__name__)
 
@@ -55,7 +55,7 @@ def _settle(steps: Steps, checkpoint_within: float, candidate: str, longest_repl
     while not steps.cancelled():
         if not _checkpoint(steps, checkpoint_within):
             raise NotBegun(
-                f"the server was left running: its checkpoint made no progress for {show_seconds(checkpoint_within)}",
+                f"the server was left running: its checkpoint made no progress for {show_duration(checkpoint_within)}",
                 hint="Writes would wait for it. Look at the server's disk.",
             )
         if not candidate or not holdups.is_worth_repeating(waits):
@@ -116,7 +116,7 @@ def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) ->
     """Says what the switchover costs with that backlog. Raises NotBegun if that is too much."""
     backlog = show_bytes(catch_up.latest.backlog)
     cost = (
-        f"{candidate} does not catch up, and writes would pause for about {show_seconds(catch_up.seconds_left)} "
+        f"{candidate} does not catch up, and writes would pause for about {show_duration(catch_up.seconds_left)} "
         f"while it replays {backlog} of WAL"
     )
     if catch_up.seconds_left > longest_replay:

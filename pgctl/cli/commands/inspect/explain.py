@@ -122,6 +122,6 @@ def _row(explanation: Mapping[str, object]) -> tuple[str, ...]:
         text(explanation, "rule"),
         text(explanation, "sentence") or text(explanation, "problem"),
         text(explanation, "reason"),
-        explain_view.duration(explanation, "since_s"),
+        explain_view.duration(explanation, "since_s", compact=True),
         explain_view.listed(explanation, "facts"),
     )

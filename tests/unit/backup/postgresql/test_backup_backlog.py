@@ -18,7 +18,7 @@ def test_a_stalled_archive_says_how_long_the_disk_lasts(tmp_path, monkeypatch):
         return pgbackrest.backlog_error(SimpleNamespace(wal_dir=tmp_path, clock=clock), waiting)
 
     assert not error(60)
-    assert error(300).endswith("for 5min: 2 files waiting (2 kB). At this rate the disk is full in 50min")
+    assert error(300).endswith("for 5 min: 2 files waiting (2 kB). At this rate the disk is full in 50 min")
 
 
 def test_a_full_directory_is_named_as_such(monkeypatch):

@@ -143,7 +143,7 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
     cluster = led_by("a", KEPT._replace(step=Step.FOLLOWING, back_step=""))
     cloning = cluster.members[2]._replace(upgrade=UpgradeProgress("cloning", bytes=MB, bytes_total=4 * MB, seconds_left=90))
     cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
-    note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90s left; replication lag 2 MB."
+    note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90 s left; replication lag 2 MB."
     assert note in views.footer(cluster)[0]
     (found,) = doctor.under_way(cluster, Reading("prod", AT))
     assert note in found.evidence and found.remedy.endswith("`pgctl upgrade prod --cancel`")

@@ -465,7 +465,7 @@ def test_what_stands_in_the_way_in_place_is_named_before_anybody_is_asked() -> N
     faulty = replace(CLEAR, **shop("reg-column", Row("t.c", "regproc")), wal_level="replica")
     plan = major.forecast(state(member("b", "replica", 1)), faulty, checks.obstacles(faulty))
     assert len(plan.problems) == 1 and "columns" in plan.problems[0], "wal_level is in the way of the live one alone"
-    assert "copied to b: 5 GB, about 51s" in plan.steps[-1] and not major.forecast(state(), CLEAR, ()).problems
+    assert "copied to b: 5 GB, about 51 s" in plan.steps[-1] and not major.forecast(state(), CLEAR, ()).problems
 
 
 def test_what_stands_in_the_way_of_a_live_upgrade_is_named_and_its_steps_are_told() -> None:
@@ -484,7 +484,7 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
     leader, b_, c = member("a", "primary", 1), member("b", "replica", 1, "streaming"), member("c", "replica", 1, "streaming")
     three, room = state(leader, b_, c), replace(CLEAR, hosts=dict.fromkeys("abc", HOST))
     steps = major.forecast_live(three, room, ()).steps
-    assert "Its data are copied to c, beside the old ones: 5 GB, about 51s each at 100 MB/s." in steps
+    assert "Its data are copied to c, beside the old ones: 5 GB, about 51 s each at 100 MB/s." in steps
     assert steps[-2:] == (
         "Some seconds later it has a standby, c. Until then no member can take over.",
         "The new data are copied to a afterwards.",

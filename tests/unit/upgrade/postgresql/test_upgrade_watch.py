@@ -39,9 +39,9 @@ def test_progress_is_reported_now_and_then_with_the_time_left() -> None:
         meter.read_clone(line)
     assert [str(each) for each in told] == [
         "comparing, 0 of 3 tables, 0 B of 4 kB",
-        "comparing, 2 of 3 tables, 1 kB of 4 kB, about 30s left",
+        "comparing, 2 of 3 tables, 1 kB of 4 kB, about 30 s left",
         "cloning",
-        "cloning, 1 MB of 2 MB, about 10s left",
+        "cloning, 1 MB of 2 MB, about 10 s left",
     ]
 
 
