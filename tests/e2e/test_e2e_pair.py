@@ -119,6 +119,44 @@ def test_the_primary_role_moves_by_plan_and_in_an_emergency(pair: tuple[Cluster,
 
 
 @pytest.mark.slow
+def test_a_primary_cluster_restarts_without_a_partner_that_is_declared_lost(pair: tuple[Cluster, Cluster]) -> None:
+    main, standby = pair
+    await_ready(main)
+    warning = f"until {standby.plan.scope} answers"
+    assert warning not in main.pgctl("may-reboot", "-m", "pg1").stderr
+    standby.lose_host("dr1")
+    await_finding(main, "pair-link")
+    assert warning in verdict(main)["lines"]["Restart"]
+    assert warning in main.pgctl("may-reboot", "-m", "pg1").stderr
+    assert warning in main.pgctl("stop").stderr  # which nobody confirms
+    assert "will restart without asking it" in succeeds(main, "promote-cluster", "--yes")
+    main.lose_host("pg1")
+    main.start_agent("pg1")
+    main.wait("it accepts writes", lambda: main.writable("pg1"))
+
+
+@pytest.mark.slow
+def test_a_mistaken_promotion_is_withdrawn(pair: tuple[Cluster, Cluster]) -> None:
+    main, standby = pair
+    await_ready(main, standby)
+    assert "switchover --to-cluster" in main.pgctl("demote-cluster", "--yes").stderr
+    main.signal_agent("pg1", signal.SIGKILL)  # its server continues, as behind a broken link
+    await_finding(standby, "pair-link")
+    succeeds(standby, "promote-cluster", "--yes")
+    tell(standby, "by mistake")
+    tell(main, "production")
+    succeeds(standby, "demote-cluster", "--yes")
+    assert not standby.writable("dr1")
+    started = main.query("pg1", "SELECT pg_postmaster_start_time()")
+    main.start_agent("pg1")
+    await_ready(main, standby)
+    assert main.query("pg1", "SELECT pg_postmaster_start_time()") == started
+    assert list(Path(standby.plan.data_dir(standby.plan.node("dr1"))).parent.glob("*.diverged-*"))
+    succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--yes")
+    assert rows(standby) == {"production"}
+
+
+@pytest.mark.slow
 def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster, Cluster]) -> None:
     main, standby = pair
     assert f"gets postgresql from {main.plan.scope}" in standby.pgctl("edit-config", "--force", "-p", "work_mem=9MB").stderr

@@ -37,6 +37,15 @@ def test_the_primary_role_moves_safely(name):
     check(1, PLANS[name])
 
 
+FINDING_SEEDS = (982, 23, 5, 12)
+"""They have found two terms of one number, `PUT /config`, an ignored repository, and a gap for the logical consumer."""
+
+
+@pytest.mark.parametrize("seed", [*FINDING_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(30, 90))])
+def test_a_history_of_two_sites(seed):
+    check(seed)
+
+
 def test_a_failover_does_not_wait_for_the_other_site():
     def script(history):
         history.begin()
