@@ -1,6 +1,7 @@
 """A request has all databases tried, an idle round only a few, and one without a result never counts as passed."""
 
 import pytest
+import urllib3
 
 from pgctl.agent.inspection.trial_runner import TrialRunner
 from pgctl.config.sections import PostgresSection
@@ -8,7 +9,9 @@ from pgctl.model.inspection import Inspection
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError
+from tests.unit.agent import site
 from tests.unit.agent.fakes import FakeClock
+from tests.unit.agent.test_api_server import Site
 
 NAMES = tuple(f"db{number}" for number in range(300))
 
@@ -55,3 +58,18 @@ def test_a_busy_server_is_left_alone_and_the_rest_is_untried_until_the_next_roun
     server.busy = NAMES[50:53]
     server.round()
     assert server.runner.untried == set(server.busy)
+
+
+def test_the_api_refuses_a_candidate_with_untried_databases():
+    agent = Site()
+    try:
+        cluster = site.cluster("a", "b", leader="a")
+        agent.lead(cluster)
+        agent.members.answers = {"b": site.answer(cluster.member("b"), cluster, untried_databases=250)}
+        url = f"http://127.0.0.1:{agent.server.ports[0]}/switchover"
+        with urllib3.PoolManager() as http:
+            answer = http.request("POST", url, json={"leader": "a", "candidate": "b"}, timeout=60)
+    finally:
+        agent.server.stop()
+        agent.wakeup.close()
+    assert answer.status == 412 and b"b has not tried 250 of its databases" in answer.data
