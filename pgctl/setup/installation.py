@@ -83,7 +83,9 @@ def read_files(prefix: Path, root: str = "") -> Installation:
     if os.path.exists(root + _PACKAGED_UNIT):  # a package serves the host, whichever installation is running
         return Installation({}, present)
     texts = {f"{_UNITS}/{unit.name}": _unit_for(prefix, unit) for unit in sorted(_SHIPPED.glob("pgctl-*"))}
-    texts[f"{_UNITS}/{_REFRESH}"] = _REFRESH_TEXT.format(python=_quoted(sys.executable))
+    # A virtual environment has several names for its Python, and the text must not depend on which one was called.
+    python = f"{prefix}/bin/python" if os.path.exists(prefix / "pyvenv.cfg") else sys.executable
+    texts[f"{_UNITS}/{_REFRESH}"] = _REFRESH_TEXT.format(python=_quoted(python))
     for name, path in _POLICY.items():
         if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
             texts[path] = host.required_text(f"{_SHIPPED}/policy/{name}")

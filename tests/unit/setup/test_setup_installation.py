@@ -37,6 +37,11 @@ def test_every_unit_is_written_and_runs_this_installation(prefix):
     assert not any(path.startswith("/etc/apt") for path in files)
 
 
+def test_the_python_of_a_virtual_environment_has_one_name(prefix):
+    put(prefix, {"/100% mine/pyvenv.cfg": ""})
+    assert '/100%% mine/bin/python" -I -m' in read(prefix).wanted[f"{UNITS}/pgctl-units.service"]
+
+
 def test_after_an_upgrade_only_what_differs_is_written_or_removed(prefix):
     put(prefix, {**read(prefix).wanted, f"{UNITS}/pgctl-mine.service": "[Unit]\n"})
     assert installation.steps(read(prefix)) == ()
