@@ -2,11 +2,13 @@
 
 A primary that archives ends its segment before the shutdown checkpoint, and streams the zeros that pad it. A standby gets
 the checkpoint only after them: 16 MB take 7 s at 20 Mbit/s. So the segment is filled beforehand, in portions that the
-standby confirms, until the rest would take only a moment. That rest is for what clients write until the stop.
+standby confirms, until the rest would take only a moment. Room is left for what clients write until the stop.
 
-The filling takes the place of the padding, so it adds no WAL. It consists of logical messages that are rolled back, which
+The filling takes the place of the padding, and consists of logical messages that are rolled back, which
 replay ignores and no consumer applies. Source: PostgreSQL 15, xlog.c (ShutdownXLOG, CopyXLogRecordToWAL).
 """
+
+import math
 
 from pgctl.model import holdups, replay, sync
 from pgctl.postgresql.instance import Instance
@@ -18,6 +20,8 @@ _SMALLEST_PORTION = 256 * 1024
 _LARGEST_PORTION = 16 * 1024**2
 _MOST_SEGMENTS = 3
 """Clients or archive_timeout may begin a new segment meanwhile. After so many the padding is accepted."""
+_UNTIL_STOP = 1.0
+"""Seconds for which clients may still write afterwards, as while the poolers pause."""
 _ANSWER_WITHIN = 5.0
 _POLL_INTERVAL = Seconds(0.01)
 _SETTINGS = "SELECT current_setting('archive_mode') <> 'off', pg_size_bytes(current_setting('wal_segment_size'))"
@@ -35,18 +39,33 @@ def send_ahead(instance: Instance, standby: str) -> None:
         archives, segment_size = conn.row(_SETTINGS, None, instance.after(_ANSWER_WITHIN))
         if not _await_receipt(instance, conn, standby) or not archives:
             return
-        portion = _SMALLEST_PORTION
-        position = _read_position(instance, conn)
-        limit = position + _MOST_SEGMENTS * segment_size
-        while position < limit and (rest := segment_size - position % segment_size) > portion + _SMALLEST_PORTION:
-            size = min(portion, rest - portion, _LARGEST_PORTION)
-            began = instance.clock.now()
+        began = instance.clock.now()
+        start = _read_position(instance, conn)
+        filled = 0
+        size = _SMALLEST_PORTION
+        while size:
             conn.rows(_FILL, [size], instance.after(_ANSWER_WITHIN))
             if not _await_receipt(instance, conn, standby):
                 return
-            speed = size / max(instance.clock.now() - began, _POLL_INTERVAL)
-            portion = max(_SMALLEST_PORTION, int(speed * holdups.BRIEFLY))
+            filled += size
             position = _read_position(instance, conn)
+            if position - start >= _MOST_SEGMENTS * segment_size:
+                return
+            size = next_portion(-position % segment_size, position - start, filled, instance.clock.now() - began)
+
+
+def next_portion(rest: int, written: int, filled: int, seconds: float) -> int:
+    """Returns how many bytes to fill next, or 0 if it is time to stop the server. Pure.
+
+    The segment has room for `rest` bytes. So many were `written` in the `seconds` so far, of which `filled` are filling.
+    """
+    crosses_briefly = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
+    spare = rest - (written - filled) / seconds * _UNTIL_STOP
+    if 0 <= spare <= crosses_briefly:
+        return 0
+    # If the clients would overflow this segment, the next one has to be filled.
+    advance = crosses_briefly if spare < 0 else min(crosses_briefly, spare - crosses_briefly / 2)
+    return min(math.ceil(advance * filled / written), _LARGEST_PORTION)
 
 
 def _read_position(instance: Instance, conn: Connection) -> int:
