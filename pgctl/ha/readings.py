@@ -21,6 +21,7 @@ from pgctl.model import health
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
 from pgctl.model.server import Phase
+from pgctl.model.values.pair import Step
 
 STALLED_FOR = 15.0
 """Seconds without any WAL, after which a standby checks whether its next WAL still exists."""
@@ -172,7 +173,10 @@ def _remote_history(view: ReadView, where: Situation) -> ReadUpstreamHistory | N
     stopped = where is Situation.LAME and (
         divergence.was_primary(view.server.control) or view.recall(Retries).start_failures
     )
-    no_stream = where is Situation.STANDBY_LEAD and (remote_primary.stream_lost(view) or _recovers_as_standby(view))
+    # An emergency promotion must not wait for a host that is lost.
+    is_being_promoted = view.settings.pair is not None and view.settings.pair.step is Step.FENCING
+    misses_stream = remote_primary.stream_lost(view) and not is_being_promoted
+    no_stream = where is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
     if upstream is None or not (stopped or no_stream):
         return None
     return ReadUpstreamHistory(upstream, view.server.replay_lsn)
