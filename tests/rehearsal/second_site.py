@@ -31,6 +31,7 @@ class TwoSites(Stage):
     def await_healthy(self):
         self.sites = wait_for("the roles of the sites", self._read_sites)
         super().await_healthy()
+        self.sites = self._read_sites()  # a site that has just returned learns its role only meanwhile
         for site in self.sites if len(self.sites) > 1 else ():
             wait_for("the pair", lambda site=site: "ready for a switchover" in hosts.run(site[0], "pgctl status"))
 
@@ -79,6 +80,7 @@ def lose_site(stage, section):
         stage.await_commits()
     finally:
         on_all(lambda host: hosts.control("power", host))
+    stage.await_healthy()
     stage.play([command for command in section.commands if command.host in HOSTS])
 
 

@@ -178,6 +178,8 @@ class Stage:
                 news.append(alert)
             if alert["event"] != "test":
                 last_events[alert["cluster"]] = alert["event"]
+            if alert["event"] == "down":  # a standby cluster reports that for prod, which reports its own return
+                last_events["prod"] = "down"
         return news
 
     def await_alerts(self, section):

@@ -32,6 +32,9 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     if pair.step is not Step.SETTLED:
         raise RequestRefused("a change of roles is under way", hint="`pgctl status` names its next step.")
     context.print_message(f"Nothing will keep {found.scope} and {pair.partner} from both accepting writes.")
+    if pair.proxy.hosts:
+        standby = pair.partner if pair.is_primary else found.scope
+        context.print_message(f"The proxies of {standby} will no longer lead to the primary.")
     if not force:
         prompt.confirm(f"Forget {pair.partner}?")
     action = f"the end of the pair with {pair.partner}"
