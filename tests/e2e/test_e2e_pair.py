@@ -140,7 +140,7 @@ def test_a_mistaken_promotion_is_withdrawn(pair: tuple[Cluster, Cluster]) -> Non
     main, standby = pair
     await_ready(main, standby)
     assert "switchover --to-cluster" in main.pgctl("demote-cluster", "--yes").stderr
-    main.signal_agent("pg1", signal.SIGKILL)  # its server continues, as behind a broken link
+    main.kill_agent("pg1")  # its server continues, as behind a broken link
     await_finding(standby, "pair-link")
     succeeds(standby, "promote-cluster", "--yes")
     tell(standby, "by mistake")
