@@ -134,7 +134,9 @@ class MemberClient:
 
     def adopt(self, other: "MemberClient") -> None:
         """Uses the settings of `other` from the next call on. Running calls keep the old ones."""
-        self._http, self._headers, self._certfile = other._http, other._headers, other._certfile
+        self._http = other._http
+        self._headers = other._headers
+        self._certfile = other._certfile
         self._logins = other._logins
         self._http_for_polls = other._http_for_polls
 

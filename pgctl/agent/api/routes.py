@@ -215,7 +215,8 @@ def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall:
 
 def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
     """What a switchover would do now, as `--dry-run` shows it."""
-    cluster, statuses = snapshot.cluster, overview.all_statuses(snapshot, request.heard, now)
+    cluster = snapshot.cluster
+    statuses = overview.all_statuses(snapshot, request.heard, now)
     if cluster is None:
         return _unread(snapshot)
     wanted = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
@@ -228,10 +229,12 @@ def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wal
 
 def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wall) -> Reply:
     """The forecast of a restart of one member."""
-    cluster, name = snapshot.cluster, request.query.get("member") or snapshot.view.me
+    cluster = snapshot.cluster
+    name = request.query.get("member") or snapshot.view.me
     if cluster is None:
         return _unread(snapshot)
-    member, status = cluster.member(name), overview.all_statuses(snapshot, request.heard, now).get(name)
+    member = cluster.member(name)
+    status = overview.all_statuses(snapshot, request.heard, now).get(name)
     why = "is no member" if member is None else "is unreachable" if status is None or not status.body else ""
     told = forecast.of_restart(cluster, (member,) if member else (), {name: why} if why else {})
     return _json(200, forecast.document(cluster.scope, told))

@@ -76,7 +76,9 @@ class CommandExecutor:
         `check_set_aside` raises ServerError if this member's data could not be kept beside a clone of another leader's.
         """
         self._handlers = {handler.operation: handler for handler in handlers}
-        self.store, self.client, self._clock = services.store, services.client, services.clock
+        self.store = services.store
+        self.client = services.client
+        self._clock = services.clock
         self.name = services.name
         self._reload = reload
         self._rejected_parameters = rejected_parameters
@@ -163,7 +165,8 @@ class CommandExecutor:
 
     def reload(self, command: Command[None], view: View) -> None:
         """Reloads. The answer waits until the server's files are written and its pending restarts are known."""
-        left, since = self._reload(), self._clock.now()
+        left = self._reload()
+        since = self._clock.now()
         self._pending.append(PendingReply(command, lambda view: results.reloaded(view, left, since)))
 
     def read_cluster(self) -> Cluster:
@@ -230,7 +233,8 @@ class CommandExecutor:
 
     def forget(self, command: Command[Forget], view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
-        cluster, name = self.read_cluster(), command.body.member
+        cluster = self.read_cluster()
+        name = command.body.member
         if (why := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, why)
         request = cluster.failover_request
@@ -284,7 +288,8 @@ class CommandExecutor:
         request = self.current_request
         if not isinstance(request, ReinitRequest) or request.id != number or irreversible.problem(view) is None:
             return None
-        self.current_request = self._deferred = replace(request, force=False)
+        self._deferred = replace(request, force=False)
+        self.current_request = self._deferred
         return Reply(202, f"reinitialize waits, because {view.recall(Withheld).objection}")
 
     @property
@@ -324,7 +329,8 @@ class CommandExecutor:
         if self.current_request is not None:
             self.ended.add("replaced", self.current_request, ended_by=request.by)
         self.next_id += 1
-        self.current_request, self._request_until = request, until
+        self.current_request = request
+        self._request_until = until
 
     def _given_up(self, number: int) -> Reply | None:
         """The answer to a request that a cycle refused, or that did not begin in time."""

@@ -145,7 +145,9 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
 
 def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
     """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
-    instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
+    instance = tool.instance
+    given = tool.repository
+    own = view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
     if given.is_directory and not Path(given.location).is_dir():
         hint = "Mount the same directory on every member, for the user who runs PostgreSQL."

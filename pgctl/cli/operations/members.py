@@ -146,7 +146,8 @@ def follow(
 
     Returns the results by name. The outcome is unknown for a member that stays unreachable or does not begin.
     """
-    deadline, waiting = context.deadline(LONGEST), {str(member.name): member for member in members}
+    deadline = context.deadline(LONGEST)
+    waiting = {str(member.name): member for member in members}
     results: dict[str, MemberResult] = {}
     heard = dict.fromkeys(waiting, context.clock.now())
     while waiting:
@@ -285,7 +286,8 @@ def read_answer(answer: CallResult) -> MemberResult:
     if answer.response is None:
         outcome = RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE
         return MemberResult(name, RequestOutcome.REFUSED if answer.refused else outcome, answer.problem)
-    status, body = answer.response.status, answer.response.text
+    status = answer.response.status
+    body = answer.response.text
     text = body.strip().split("\n", 1)[0][:2000]
     result = MemberResult(name, RequestOutcome.DONE, text, status, body, api_answers.recognize(text))
     error = failure_in(answer.response) if text else None

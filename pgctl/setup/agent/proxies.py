@@ -24,7 +24,8 @@ _WANTED = Path("/run/pgctl/proxies.wanted")
 
 def answer(services: SharedServices, command: Command[CheckProxies]) -> Standing:
     """Changes nothing."""
-    own, proxy = services.own.read(), command.body.proxy
+    own = services.own.read()
+    proxy = command.body.proxy
     if not renewal.has_ca(own):
         return Standing(abstains="was not made by `pgctl setup` or `pgctl join`")
     if proxy.hosts and standing.is_removed(admission.layout_of(own)):

@@ -23,12 +23,15 @@ from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 log = logging.getLogger(__name__)
 
-_IN_EFFECT_WITHIN, _TAKEN_WITHIN, _PAUSE = 30.0, Seconds(40.0), Seconds(0.1)
+_IN_EFFECT_WITHIN = 30.0
+_TAKEN_WITHIN = Seconds(40.0)
+_PAUSE = Seconds(0.1)
 
 
 def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Progress:
     """Takes that step. Raises PgctlError."""
-    own, body = services.own.read(), command.body
+    own = services.own.read()
+    body = command.body
     if not renewal.has_ca(own) or own.source != admission.layout_of(own).configuration:
         raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
     if not own.rest.administrator.password:  # or anybody could send a secret
@@ -66,7 +69,8 @@ def _spread(services: SharedServices, name: str, body: Rotate) -> None:
 
 class _Host:
     def __init__(self, services: SharedServices) -> None:
-        self._services, self._own = services, services.own.read()
+        self._services = services
+        self._own = services.own.read()
         self._layout = admission.layout_of(self._own)
 
     def _wait(self, problem: Callable[[], str | None]) -> None:
@@ -79,7 +83,8 @@ class _Host:
 
     def _reload(self, holds: Callable[[Configuration], bool] = lambda _: True) -> None:
         """Waits until the agent, and with it the server, has read its files again."""
-        own, before = self._services.own, self._services.own.read()
+        own = self._services.own
+        before = own.read()
         own.ask_reload()
         self._wait(lambda: None if own.read() is not before and holds(own.read()) else "the agent does not apply its file")
 
