@@ -16,7 +16,7 @@ from pgctl.config.layout import Layout
 from pgctl.model import addresses, health
 from pgctl.model.member import State
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, split_hint
+from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count
 from pgctl.setup import admission, ca, configuration, etcd_members, host, obstacles
@@ -157,10 +157,10 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         last_job = json_values.fields(explanation.get("job"))
         is_bootstrap = last_job.get("name") == "bootstrap"
         if last_job.get("ended") and not last_job.get("ok"):
-            failure, hint = split_hint(str(last_job.get("progress")))
+            failure = Failure.parse(str(last_job.get("progress")))
             if saw_bootstrap and is_bootstrap:
-                hint = f"{hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
-                raise PgctlError("the server could not be created", detail=failure, hint=hint)
+                hint = f"{failure.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
+                raise PgctlError("the server could not be created", detail=str(failure), hint=hint)
         else:
             saw_bootstrap |= is_bootstrap
         job = member_operations.job(explanation)
