@@ -3,7 +3,8 @@
 A feature is a package with some of these parts. Each is imported only by the program that needs it:
 
 * `rules.table` has `EXTENSION`, its rules and what they remember (`ha.rules.tables.Extension`).
-* `agent.extension` has `EXTENSION`, its jobs, routes, commands, probes and cleanups (`agent.extension.Extension`).
+* `agent.extension` has `EXTENSION`, its jobs, handlers, probes and cleanups (`agent.extension.Extension`).
+* `operations` has what its agents can be asked, for both ends (`rest.operation`).
 * `verdict` has `EXTENSION`, its checks and lines in the verdict on a cluster (`verdict.checks.Extension`).
 * `cli.table` has `COMMANDS`, its rows for `cli.command_table`, and `cli.doctor` has `CHECKS`, its checks for `pgctl doctor`.
 

@@ -8,6 +8,8 @@ from tests.checks import source
 from tests.checks.source import SourceFile
 
 READ_FIRST = (
+    "agent/api/validation/*",
+    "agent/commands/execute.py",
     "agent/driver.py",
     "agent/inspection/log_watch.py",
     "agent/inspection/trial_runner.py",
@@ -30,6 +32,8 @@ READ_FIRST = (
     "postgresql/run.py",
     "postgresql/sql/connection.py",
     "primitives/quoting.py",
+    "rest/bodies.py",
+    "rest/operation*.py",
     "verdict/alerts.py",
     "verdict/judge.py",
 )
