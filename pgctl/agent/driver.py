@@ -63,8 +63,10 @@ from pgctl.ha.types.jobs import Job, Rebuild, Stop
 from pgctl.ha.types.view import Lease, ShowView
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import Subject
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
+from pgctl.postgresql.failures import PASSING
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
@@ -80,6 +82,8 @@ _SMALLEST_BUDGET = 0.5
 """A request gets this many seconds even when the cycle's time is used up, or a twentieth of the TTL if that is less."""
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
+_REPEATED: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
+"""The cycles repeat these effects until they succeed. Their failures are reported like those of tasks with these names."""
 _WITHOUT_LANE = (
     ReadCluster,
     ReadServer,
@@ -170,7 +174,8 @@ class Driver:
             answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
             return self._answer_after_error(request, error)  # type: ignore[no-any-return]
-        self._logged_warnings.pop(type(request).__name__, None)
+        if self._logged_warnings.pop(type(request).__name__, None) and type(request) in _REPEATED:
+            self._services.server.failures.clear(Subject.TASK, _REPEATED[type(request)])
         return answer  # type: ignore[no-any-return]
 
     def wait_for(self, lane: str, work: Callable[[], A], work_key: object = None) -> A:
@@ -222,8 +227,11 @@ class Driver:
                 self.conf_write_timed_out = timed_out
         if _LANES.get(type(request)) != CONFIGURATION:
             return Answer(EffectOutcome.UNKNOWN, str(error))
-        # In this lane only a failed write of the configuration ends the cycle. Any other error is just logged.
+        # In this lane only a failed write of the configuration ends the cycle. Any other error is just reported.
         self._warn_once(type(request).__name__, str(error))
+        if isinstance(error, ServerError) and (work := _REPEATED.get(type(request))):
+            stands_for = PASSING + self.settings.loop_wait
+            self._services.server.failures.note(Subject.TASK, work, error, tolerated=PASSING, stands_for=stands_for)
         write_failed = isinstance(request, WriteConf) and not timed_out
         return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
 

@@ -1,6 +1,7 @@
 """Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
 
 import logging
+import re
 from contextlib import closing
 
 from pgctl.agent.api import overview
@@ -11,7 +12,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values.setting_types import Notify
 from pgctl.postgresql import run
-from pgctl.primitives import net
+from pgctl.primitives import net, quoting
 from pgctl.primitives.errors import NoReply, NotSent, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -23,6 +24,7 @@ from pgctl.verdict.reading import Reading, own_fields
 log = logging.getLogger(__name__)
 
 POLL_EVERY = 5.0
+_URL = r"(?<=://)\S+"
 _ANSWER_WITHIN = Seconds(1.0)
 _DELIVER_WITHIN = Seconds(10.0)
 
@@ -135,7 +137,7 @@ class Notifier:
     def _deliver(self, target: Notify, alert: Alert) -> str:
         """Returns a sentence with the receiver's answer. Raises PgctlError.
 
-        Neither text holds the URL's path or the program's output, because they may be secret.
+        Neither text holds the path of a URL, because that may be secret.
         """
         if target.url:
             url, body = receivers.request(target, alert)
@@ -145,7 +147,7 @@ class Notifier:
         done = instance.run_script(words, instance.after(_DELIVER_WITHIN))
         outcome = f"{words[0]} exited with status {done.status}"
         if not done.ok:
-            raise PgctlError(outcome)
+            raise PgctlError(outcome, detail=quoting.of_program(re.sub(_URL, quoting.HIDDEN, line) for line in done.lines))
         return outcome
 
     def _request(self, what: str, url: str, body: bytes | None = None) -> str:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgctl import __version__
+from pgctl.agent import refusal
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.this_host import store_section
@@ -174,6 +175,14 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:
     """Runs the agent until it ends. Raises PgctlError if it cannot start."""
+    try:
+        return _run(path, environment)
+    except PgctlError as error:
+        refusal.record(error, path, environment)
+        raise
+
+
+def _run(path: str | None, environment: Mapping[str, str]) -> int:
     memory.use_one_arena()
     late_modules.read()
     configuration = _read(path, environment)

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from pgctl import features
 from pgctl.agent import exit_switchover, extension, handlers, inspector, leadership, reload, shutdown, this_host
+from pgctl.agent import refusal as start_refusal
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
@@ -45,16 +46,18 @@ from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import MemberConfig
-from pgctl.model import addresses, sync
+from pgctl.model import addresses, health, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import NOT_REPEATED, Subject
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
     PeerError,
+    PgctlError,
     ServerError,
     StoreUnreachable,
     explained,
@@ -133,7 +136,7 @@ class Agent:
         configuration, section = self._configuration, self._configuration.agent
         clock, server, fence = platform.clock, platform.server, platform.fence
         store = ClusterStore(platform.store, section.scope, settings)
-        tasks = Tasks(clock)
+        tasks = Tasks(clock, server.failures)
         poolers = PoolerWorker(
             server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads), tasks.pool
         )
@@ -211,12 +214,17 @@ class Agent:
             self._refuse_duplicate_name(cluster)
             exit_switchover.withdraw(self.services, cluster)
         self._rest.start()
-        self.services.tasks.start(self._tasks())
+        self.services.tasks.start(self._tasks(), self._is_cluster_whole)
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
         self._end(orderly=not reason)
         return reason
+
+    def _is_cluster_whole(self) -> bool:
+        """Returns whether the DCS answers, a leader runs, and no member is missing."""
+        cluster = self.services.published_state.last_view.cluster
+        return cluster is not None and health.is_leading(cluster.leader_member) and not health.silent(cluster)
 
     def _tasks(self) -> list[Task]:
         """Returns the table of tasks: those of the core, then those of each feature."""
@@ -227,6 +235,7 @@ class Agent:
             *inspector.Inspector(services).tasks(),
             self._notifier.task,
             analyzer.Analyzer(services).task,
+            start_refusal.task(services),
             *removed_members.tasks(services),
             *(task for tasks_of in self._extensions.tasks for task in tasks_of(services)),
         ]
@@ -251,9 +260,17 @@ class Agent:
             systemd.notify(self._environment, systemd.READY)
 
     def _reload(self) -> tuple[str, ...]:
-        fresh, fixed = reload.takeable(local.read(self._path, self._environment), self._configuration)
-        client = MemberClient.of_member(fresh.ctl, self.services.clock)
-        self._rest.reload(fresh.rest)
+        failures = self.services.server.failures
+        try:
+            fresh, fixed = reload.takeable(local.read(self._path, self._environment), self._configuration)
+            client = MemberClient.of_member(fresh.ctl, self.services.clock)
+            self._rest.reload(fresh.rest)
+        except PgctlError as error:
+            failures.note(Subject.FILES, "agent", PgctlError(str(error), hint="Correct that, and run `pgctl reload`."))
+            raise
+        failures.clear(Subject.FILES, "agent")
+        for subject in NOT_REPEATED:
+            failures.clear(subject)
         self.services.client.adopt(client)
         if fresh.log != self._configuration.log:
             self._set_up_logs(fresh.log)

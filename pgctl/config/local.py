@@ -13,10 +13,11 @@ from pgctl.config.sections import Configuration
 from pgctl.primitives.errors import ConfigError
 
 
-def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
+def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool = False) -> Configuration:
     """Reads this host's configuration. Raises ConfigError, whose detail lists every problem with its place.
 
-    `environment` is what `load.take_environment` returned at start.
+    `environment` is what `load.take_environment` returned at start. With `only_for_dcs`, errors in the sections that
+    do not lead to the cluster are ignored.
     """
     document, source, problems = load.document(path, environment)
     if not document:
@@ -30,7 +31,8 @@ def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
     configuration = build.configuration(
         reader, source=source, run_dir=lambda named, data_dir: run_dir(named, data_dir, environment), home=home
     )
-    load.raise_errors(reader.problems, source)
+    ignored = ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
+    load.raise_errors([problem for problem in reader.problems if not problem.place.startswith(ignored)], source)
     return configuration
 
 

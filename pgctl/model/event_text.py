@@ -12,7 +12,7 @@ from typing import NamedTuple
 from pgctl.model import events, leader_change
 from pgctl.model.events import STOPS, Event, Journal, Refused
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import split_hint
+from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
 
 
@@ -126,6 +126,7 @@ WORDINGS: Mapping[str, Wording] = {
     "pause": Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
     "resume": Wording(("Maintenance mode was turned off.",)),
     "settings": Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
+    "agent": Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
     "joined": Wording(("{member} joined the cluster.",)),
     "gone": Wording(("{member} left the cluster, or its agent stopped reporting.",)),
 }
@@ -179,7 +180,7 @@ def _what_happened(journal: Journal, event: Event) -> str:
     wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
     fields = _fields(journal, event)
     if event.failed:
-        error, hint = split_hint(event.failed)
+        error, _, hint = Failure.parse(event.failed)
         attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(fields)
         return f"{attempt}: {error.removesuffix('.')}. {hint}".rstrip()
     of_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())

@@ -116,6 +116,12 @@ class Journal(NamedTuple):
     known: bool = False
 
 
+def refusal(journal: Journal, member: str) -> Event | None:
+    """Returns the event that says why that member's agent does not start, unless it has started since."""
+    last = next((event for event in reversed(journal.events) if event.what == "agent" and event.member == member), None)
+    return last if last is not None and last.failed else None
+
+
 def changes(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
     """The paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
     names: list[str] = []

@@ -8,7 +8,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 UNKNOWN = "unknown"
-_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined"}
+_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent"}
 
 _STOP_REASONS = {
     "follow.10 restored.10 upgrade.10": "it accepted writes while another member was the leader",

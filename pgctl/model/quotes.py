@@ -23,7 +23,17 @@ class Subject(StrEnum):
     SERVER = "server"  # why the server does not start, or does not stream
     CRASH = "crash"
     ARCHIVE = "archive"
-    JOB = "job"  # why the agent's last start, clone or rewind failed
+    # The others are failures of the agent's work, and not from the server's log.
+    JOB = "job"  # such as a start, a clone or a rewind
+    METHOD = "method"  # a way to clone
+    SCRIPT = "script"
+    TASK = "task"
+    FILES = "files"  # why a running server or agent could not start again
+    SUBSCRIPTION = "subscription"
+
+
+NOT_REPEATED = (Subject.JOB, Subject.METHOD, Subject.SCRIPT)
+"""The agent may never run such work again, so a reload ends its failures."""
 
 
 class Quote(NamedTuple):
@@ -36,6 +46,10 @@ class Quote(NamedTuple):
     first: float = 0.0
     last: float = 0.0
     times: int = 1
+    work: str = ""
+    """The name of the job, task or script that has failed."""
+    covered_by: tuple[str, ...] = ()
+    """The checks whose findings would explain that failure."""
 
 
 def of_failure(failure: str, secrets: Iterable[str] = ()) -> Quote:
@@ -58,7 +72,7 @@ def of_last_attempt(quotes: Sequence[Quote]) -> list[Quote]:
 
 
 def show(quotes: Iterable[Quote], now: datetime) -> str:
-    """Returns a line for each message, and for its detail and hint. The hint of a job is pgctl's own, and is left out."""
+    """Returns a line for each message, and for its detail and hint. A hint that is pgctl's own is left out."""
     return "\n".join(line for quote in quotes for line in _lines(quote, now))
 
 
@@ -70,7 +84,7 @@ def _lines(quote: Quote, now: datetime) -> Iterator[str]:
     yield f"{when}: {quoting.clean(quote.message)}"
     if quote.detail:
         yield f"DETAIL: {quoting.clean(quote.detail)}"
-    if quote.hint and quote.subject != Subject.JOB:
+    if quote.hint and quote.subject in (Subject.SERVER, Subject.CRASH, Subject.ARCHIVE):
         yield f"HINT: {quoting.clean(quote.hint)}"
 
 

@@ -105,6 +105,12 @@ def parse_sync_names(text: str) -> SyncNames:
     return SyncNames(names, min(int(count or 1), len(names)), quorum) if names else SyncNames()
 
 
+def standbys_needed(text: str) -> int:
+    """Returns how many standbys must confirm a commit by this synchronous_standby_names, even if it names fewer."""
+    match = re.match(_VALUE, text)
+    return int(match[2] or 1) if match and text.strip() else 0
+
+
 def show_sync_names(value: SyncNames) -> str:
     """The text of the parameter: sorted, cut, quoted; empty removes it."""
     listed = ",".join(quoted(cut(name)) for name in sorted(value.names))

@@ -9,7 +9,7 @@ import os
 import shutil
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -191,6 +191,16 @@ def _free_and_all(place: Path | str) -> tuple[int, int]:
     """Free and total size in bytes."""
     total, _, free = shutil.disk_usage(place)
     return free - free % (total // 1000 or 1), total
+
+
+def stamp(paths: Iterable[Path | str]) -> object:
+    """Returns a value that changes with the content, the owner or the mode of these files."""
+    stamps = {}
+    for path in paths:
+        with suppress(OSError):
+            status = os.stat(path)
+            stamps[path] = status.st_ino, status.st_size, status.st_mode, status.st_ctime_ns
+    return stamps
 
 
 def size_of(place: Path) -> int:

@@ -9,9 +9,10 @@ from types import MappingProxyType
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import run
+from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.run import Cancelled, Finished, Progress
-from pgctl.primitives.clock import Clock
+from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.units import Instant
 
 CloneMethod = Callable[["Instance", Upstream | None], None]
@@ -55,6 +56,17 @@ class Instance:
     """`progress` receives the progress of the running operation, and `cancelled` can end it."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """Those that features bring."""
+    failures: Failures = field(default_factory=lambda: Failures(SystemClock()), compare=False)
+
+    @property
+    def passwords(self) -> tuple[str, ...]:
+        """Returns the passwords of the agent's roles. One that is also the name of a role is no secret to hide in a text."""
+        section = self.section
+        roles = (section.superuser, section.replication, section.rewind, section.pooler)
+        names = {role.username for role in roles}
+        return tuple(
+            each for role in roles for each in (role.password, role.previous_password) if each and each not in names
+        )
 
     @cached_property
     def data_dir(self) -> Path:

@@ -129,11 +129,16 @@ def run(
     return Finished(child.returncode, tuple(lines))
 
 
-def start(command: Sequence[str], **options: Any) -> Program:
+def start(command: Sequence[str], stdin: int = subprocess.DEVNULL, **options: Any) -> Program:
     """Starts a program in the background, with the options of Popen. Raises ServerError."""
     hint = "Set postgresql.bin_dir, or the path of the script, to where the program is installed."
     with explained(f'could not execute "{command[0]}"', hint=hint):
-        return subprocess.Popen(list(command), stdin=subprocess.DEVNULL, start_new_session=True, **options)
+        return subprocess.Popen(list(command), stdin=stdin, start_new_session=True, **options)
+
+
+def start_tee(descriptor: int) -> Program:
+    """Starts a program that copies its `stdin` to that file and to the agent's output. Raises ServerError."""
+    return start(["tee", f"/dev/fd/{descriptor}"], subprocess.PIPE, stderr=subprocess.DEVNULL, pass_fds=[descriptor])
 
 
 def _lines(child: Program, fd: int, rest: Callable[[], float]) -> Iterator[str]:

@@ -9,6 +9,9 @@ import os
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """The same on every architecture but Alpha and MIPS: asm-generic/unistd.h."""
 _MFD_CLOEXEC = 1
+_MFD_ALLOW_SEALING = 2
+F_ADD_SEALS = 1033
+F_SEAL_GROW = 4
 _PR_SET_DUMPABLE = 4
 
 
@@ -30,8 +33,8 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 def memfd_create(name: str) -> int:
     """A descriptor of a new file in memory, which children do not inherit. Raises OSError."""
     if hasattr(os, "memfd_create"):
-        return os.memfd_create(name)
-    return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+        return os.memfd_create(name, _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
+    return _call("memfd_create", name.encode(), _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
 
 
 def syncfs(directory: str) -> None:

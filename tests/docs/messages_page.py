@@ -97,6 +97,8 @@ EVENTS = (
     event("pause", "", by=_ALICE),
     event("resume", "", by=_ALICE),
     event("settings", "", why="postgresql.parameters.max_connections 100 -> 200", by=_ALICE),
+    event("agent", "db3", failed="could not listen on 192.0.2.3:8008: Address already in use"),
+    event("agent", "db3"),
     event("joined", "db3"),
     event("gone", "db3"),
 )

@@ -18,6 +18,7 @@ from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postma
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.serving import Cause
 from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.postgresql.server import transitions
@@ -55,6 +56,7 @@ class LocalServer:
         self.cancelled: Callable[[], bool] = lambda: False
         self.progress = nothing
         self.instance = self.wal_dir = self.data_dir = self
+        self.failures = Failures(node.clock)
         self._observer = observer
         self._answer = ServerState(Phase.DOWN)
         self._exit: Event | None = None

@@ -17,7 +17,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import diagnosis, events, holdups, inspection, partner
+from pgctl.model import diagnosis, events, holdups, inspection, partner, sync
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
@@ -151,7 +151,13 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
             [round(each.age), each.size, None if each.seconds is None else round(each.seconds)] for each in snapshot.lag(now)
         ]
     }
-    found |= diagnosis.to_mapping(snapshot.inspection.diagnosis)
+    diagnosed = snapshot.inspection.diagnosis
+    found |= diagnosis.to_mapping(diagnosed._replace(quotes=(*snapshot.failures(), *diagnosed.quotes)))
+    if snapshot.view.running is not None:
+        found["job"] = _job(snapshot, now)
+    if server.phase is Phase.PRIMARY and not server.problem and _senders_know_names(server):
+        may_wait = server.commits_wait or server.synchronous_commit not in ("off", "local")
+        found["standbys_needed"] = sync.standbys_needed(server.sync_names) if may_wait else 0
     if (link := partner.link_of(snapshot.contact, now)) is not None:
         found["pair"] = partner.write_link(link)
     if snapshot.alerts is not None:
@@ -165,6 +171,12 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
     if server.last_backup is not None and not server.last_backup.fault:
         found["last_backup"] = server.last_backup.ended
     return found
+
+
+def _senders_know_names(server: ServerState) -> bool:
+    """Returns False if a walsender has another synchronous_standby_names than the agent's session, as during a reload."""
+    names = sync.parse_sync_names(server.sync_names).names
+    return all(each.sync_priority for each in server.senders if each.application_name in names and each.flush_lsn)
 
 
 def _restored_to(view: View) -> str:
@@ -295,7 +307,7 @@ def _task(state: TaskState, now: Instant) -> dict[str, object]:
         "ended_ago_s": last and round(now - last.ended_at, 3),
         "took_s": last and round(last.ended_at - last.began_at, 3),
         "failures": last.failures if last else 0,
-        "error": quoting.clean(str(last.error)) if last and last.error else None,
+        "error": str(last.error) if last and last.error else None,
     }
 
 
@@ -316,7 +328,8 @@ def _job(snapshot: AgentSnapshot, now: Instant) -> dict[str, object] | None:
         "name": job.job.name,
         "rule": job.job.rule,
         "for_s": round(max(0.0, now - job.started), 3),
-        "progress": job.message,
+        "progress": job.message if job.ended else quoting.clean(job.message),
+        "idle_s": round(max(0.0, snapshot.view.now - (job.progressed_at or job.started)), 3),
         "ended": job.ended,
         "ok": job.ok,
     }

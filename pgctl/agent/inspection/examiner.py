@@ -1,11 +1,12 @@
 """Runs the trials and the checks of soundness: each when it is due, or all at once for somebody who asks."""
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.inspection.log_watch import LogWatch
 from pgctl.agent.inspection.soundness import Soundness
+from pgctl.agent.inspection.subscriptions import SubscriptionWatch
 from pgctl.agent.inspection.trial_runner import TrialRunner
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha import superseded
@@ -64,7 +65,8 @@ class Examiner:
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._log = LogWatch(services.server)
+        self._subscriptions = SubscriptionWatch(services.server.failures)
+        self._log = LogWatch(services.server, self._subscriptions.note_logged)
         self._reading_log = threading.Lock()
         self._trials = TrialRunner()
         self._soundness = Soundness()
@@ -109,9 +111,14 @@ class Examiner:
         occasion = postmaster, _switchover_is_near(view, cluster)
         if everything or self._own_schedule.has_changed(occasion):
             self._trials.request_all(clock.now())
-        if everything or has_new_suspects or self._own_schedule.is_due(occasion, clock.now()):
+        is_due = everything or has_new_suspects or self._own_schedule.is_due(occasion, clock.now())
+        if is_due:
             self._examine_own_server()
             self._own_schedule.done(occasion, clock.now() + _OWN_EVERY)
+        elif self._subscriptions.is_due(clock.now()):
+            self._query(self._sample_subscriptions)
+        if self._soundness.check_start(self._services.server, view, insist=is_due):
+            self._services.wakeup.set()
         if cluster is None:
             return
         others = _possible_upstreams(view, cluster)
@@ -123,10 +130,16 @@ class Examiner:
 
     def renew_catalogs(self) -> None:
         """Reads the subscriptions, and the collations of the databases, ahead of the next examination."""
+        self._query(self._read_catalogs)
+
+    def _query(self, read: Callable[[Connection, Instant], None]) -> None:
         instance = self._services.server.configured()
         deadline = instance.after(2 * _QUERY_WITHIN)
         with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_QUERY_WITHIN) as conn:
-            self._read_catalogs(conn, deadline)
+            read(conn, deadline)
+
+    def _sample_subscriptions(self, conn: Connection, deadline: Instant) -> None:
+        self._subscriptions.compare(inspection.subscription_workers(conn, deadline), self._services.clock.now())
 
     def _read_catalogs(self, conn: Connection, deadline: Instant) -> None:
         """Keeps the last findings if that fails. The trial of its database reports a lasting error, such as of a locale."""
@@ -144,6 +157,7 @@ class Examiner:
             names = inspection.databases(conn, deadline)
             with suppress(ServerError):
                 self._soundness.read_statistics(conn, deadline)
+                self._sample_subscriptions(conn, deadline)
             self._trials.try_databases(instance, names, conn)
             self._has_tried = True
         with self._reading_log:

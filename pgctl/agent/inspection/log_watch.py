@@ -1,11 +1,10 @@
-"""Keeps what the server and the agent's jobs have said about a trouble, for as long as that trouble lasts."""
+"""Keeps what the server has said about a trouble, for as long as that trouble lasts."""
 
+from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
-from pgctl.model import quotes
 from pgctl.model.diagnosis import Page
 from pgctl.model.quotes import Quote, Subject
 from pgctl.model.server import Phase
@@ -26,11 +25,11 @@ _MOST_SUSPECTS = 10
 class LogWatch:
     """One thread at a time may use it."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, on_worker_error: Callable[[str], None] = lambda error: None) -> None:
         self._server = server
         self._tail = Tail()
         self._tally = Tally()
-        self._job = Quote()
+        self._on_worker_error = on_worker_error
         self.suspect_pages: list[Page] = []
         """The pages that the server has complained of, until they are taken."""
         self._has_own_log = False
@@ -59,8 +58,7 @@ class LogWatch:
                 self._tally.forget(subject, before=now - view.settings.loop_wait - _SLACK)
         self._tally.forget(Subject.CRASH, before=now - CRASHES_COUNT_FOR)
         subjects = (*(subject for subject, is_troubled in troubles.items() if is_troubled), Subject.CRASH)
-        of_log = (quote for subject in subjects for quote in self._tally.latest(subject))
-        return (*self._of_job(view.recall(Retries), instance, now), *of_log)
+        return tuple(quote for subject in subjects for quote in self._tally.latest(subject))
 
     def take_suspect_pages(self) -> list[Page]:
         pages = self.suspect_pages
@@ -69,11 +67,13 @@ class LogWatch:
 
     def _read_log(self, instance: Instance, now: float) -> None:
         logged = self._tail.read_and_bound(instance)
-        for quote in complaints.pick(logged, passwords(instance)):
+        for quote in complaints.pick(logged, instance.passwords):
             if quote.subject != Subject.CRASH:
                 self._tally.add(quote, now)
             elif self._has_own_log:
                 self._unconfirmed.append((quote, self._read_at))
+        if error := complaints.worker_error(logged):
+            self._on_worker_error(error)
         pages = (*self.suspect_pages, *complaints.suspect_pages(logged))
         self.suspect_pages = list(dict.fromkeys(pages))[:_MOST_SUSPECTS]
         self._has_own_log = True
@@ -93,22 +93,3 @@ class LogWatch:
                 self._tally.add(quote, now)
         oldest = max(started_at, now - _CONFIRMED_WITHIN)
         self._unconfirmed = [(quote, since) for quote, since in self._unconfirmed if since > oldest]
-
-    def _of_job(self, retries: Retries, instance: Instance, now: float) -> tuple[Quote, ...]:
-        known = self._job
-        if not retries.last_failure:
-            self._job = Quote()
-            return ()
-        times = max(1, retries.not_begun or retries.start_failures)
-        quote = quotes.of_failure(retries.last_failure, passwords(instance))
-        is_news = (quote.message, times) != (known.message, known.times)
-        self._job = quote._replace(first=known.first or now, last=now if is_news else known.last, times=times)
-        return (self._job,)
-
-
-def passwords(instance: Instance) -> tuple[str, ...]:
-    """Returns the passwords of the agent's roles. One that is also the name of a role is no secret to keep out of a text."""
-    section = instance.section
-    roles = (section.superuser, section.replication, section.rewind, section.pooler)
-    names = {role.username for role in roles}
-    return tuple(each for role in roles for each in (role.password, role.previous_password) if each and each not in names)

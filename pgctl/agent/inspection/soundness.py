@@ -24,6 +24,7 @@ class Soundness:
     def __init__(self) -> None:
         self.diagnosis = Diagnosis()
         self._stamp: object = None
+        self._has_refused_setting = False
         self._counted: tuple[ChecksumFailures, ...] = ()
         self._repaired: tuple[ChecksumFailures, ...] = ()
         """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
@@ -32,6 +33,7 @@ class Soundness:
         """Raises ServerError."""
         self.diagnosis = self.diagnosis._replace(limits=inspection.limits(conn, deadline))
         self._counted = inspection.checksum_failures(conn, deadline)
+        self._has_refused_setting = inspection.has_refused_setting(conn, deadline)
 
     def check_own_pages(self, instance: Instance, suspects: Iterable[Page]) -> None:
         """Verifies the pages that the server has complained of, and again those that were damaged."""
@@ -54,9 +56,16 @@ class Soundness:
 
     def check_edits(self, server: Server, view: View) -> None:
         """Looks for changes by hand if a file has changed. They may be overwritten soon, so every poll does that."""
-        stamp, conf = edits.stamp(), view.memory.conf
+        stamp = edits.stamp()
+        conf = view.memory.conf
         if stamp != self._stamp and conf is not None:
             with suppress(ServerError):
                 changes = tuple(edits.find(server.configured(), parameters.role_of(conf)))
                 self.diagnosis = self.diagnosis._replace(edits=changes)
                 self._stamp = None if changes else stamp  # an edit may also end without a write, by new settings
+
+    def check_start(self, server: Server, view: View, *, insist: bool) -> bool:
+        """Has the server's files tried if one has changed, or with `insist` if they are in doubt. Returns True for news."""
+        conf = view.memory.conf
+        is_in_doubt = self._has_refused_setting or bool(view.server.start_error)
+        return conf is not None and server.watch_files(conf, force=insist and is_in_doubt)

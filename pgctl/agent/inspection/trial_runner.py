@@ -4,7 +4,6 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from pgctl.agent.inspection.log_watch import passwords
 from pgctl.model.inspection import Inspection
 from pgctl.model.server_config import Upstream
 from pgctl.model.trials import Failure, Trial
@@ -121,4 +120,4 @@ class TrialRunner:
 
 
 def _cleaned(instance: Instance, failure: Failure) -> Failure:
-    return failure._replace(message=quoting.clean(failure.message, passwords(instance)))
+    return failure._replace(message=quoting.clean(failure.message, instance.passwords))

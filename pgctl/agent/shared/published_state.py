@@ -20,6 +20,7 @@ from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
 from pgctl.model.inspection import Inspection
 from pgctl.model.partner import Contact
+from pgctl.model.quotes import Quote
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
@@ -60,6 +61,7 @@ class AgentSnapshot:
     contact: Contact = Contact()
     promoted: bool = False
     tasks: Callable[[], tuple[TaskState, ...]] = lambda: ()
+    failures: Callable[[], tuple[Quote, ...]] = lambda: ()
 
 
 class PublishedState:
@@ -92,6 +94,7 @@ class PublishedState:
             rule_since=now,
             lag=self._lag.read,
             tasks=tasks.states,
+            failures=tasks.failures.standing,
             leader_position_at=self._lag.leader_position_at,
         )
         self._lease = lease

@@ -1,7 +1,7 @@
 """Runs the agent's work beside the loop as named tasks, and keeps the last result of each.
 
 A task has a thread only while it runs, so one that hangs delays no other, and one that is not needed costs nothing. No task
-runs twice at the same time. A task fails by raising PgctlError.
+runs twice at the same time. A task fails by raising PgctlError, and one that keeps failing is a finding.
 """
 
 import logging
@@ -13,6 +13,8 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
+from pgctl.model.quotes import Subject
+from pgctl.postgresql.failures import PASSING, Failures
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.threads import Call, Pool
@@ -43,16 +45,17 @@ class Task(NamedTuple):
     """Seconds from a change of the condition to that run."""
     backoff: Backoff | None = None
     """It takes the place of `every` after a failure."""
+    covered_by: tuple[str, ...] = ()
+    """The checks whose findings explain a failure of this task, which then gets no finding of its own."""
 
 
 class TaskResult(NamedTuple):
-    """`error` is that of the last run. The task has failed `failures` times in a row, first at `failing_since`."""
+    """`error` is that of the last run. The task has failed `failures` times in a row."""
 
     began_at: Instant
     ended_at: Instant
     error: PgctlError | None = None
     failures: int = 0
-    failing_since: Instant | None = None
 
 
 @dataclass(slots=True)
@@ -69,7 +72,8 @@ class TaskState:
 class Tasks:
     """Any thread may call the methods. None but `wait` blocks."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, failures: Failures | None = None) -> None:
+        self.failures = failures or Failures(clock)
         self.pool = Pool(_SPARE_THREADS)
         self._clock = clock
         self._table: tuple[TaskState, ...] = ()
@@ -79,9 +83,11 @@ class Tasks:
         self._plan_changed = threading.Event()
         self._wake_at = NEVER
         self._is_stopped = False
+        self._is_cluster_whole: Callable[[], bool] = lambda: True
 
-    def start(self, table: Iterable[Task]) -> None:
-        """Runs these tasks, from the next view on."""
+    def start(self, table: Iterable[Task], is_cluster_whole: Callable[[], bool] = lambda: True) -> None:
+        """Runs these tasks, from the next view on. Their failures count towards a finding only while `is_cluster_whole`."""
+        self._is_cluster_whole = is_cluster_whole
         self._table = tuple(map(TaskState, table))
         self._states.update((state.task.name, state) for state in self._table)
         self.spawn("tasks", self._keep_time)
@@ -100,9 +106,9 @@ class Tasks:
                     state.circumstances = circumstances
                     self._plan(state, state.task.delay)
 
-    def run_now(self, name: str, work: Callable[[], None]) -> bool:
+    def run_now(self, name: str, work: Callable[[], None], covered_by: tuple[str, ...] = ()) -> bool:
         """Begins a task for which a cycle asks. Returns False if its last run has not ended, or if it gets no thread."""
-        task = Task(name, work)
+        task = Task(name, work, covered_by=covered_by)
         with self._lock:
             state = self._states.setdefault(name, TaskState(task))
             return state.running_since is None and self._begin(state, task)
@@ -171,6 +177,7 @@ class Tasks:
     def _note_success(self, state: TaskState, began: Instant) -> None:
         if state.last is not None and state.last.error is not None:
             log.info('the task "%s" no longer fails', state.task.name)
+            self.failures.clear(Subject.TASK, state.task.name)
         state.last = TaskResult(began, self._clock.now())
 
     def _note_failure(self, state: TaskState, began: Instant, raised: Exception) -> int:
@@ -178,15 +185,27 @@ class Tasks:
         now = self._clock.now()
         last = state.last or TaskResult(began, now)
         if isinstance(raised, PgctlError):
-            error = PgctlError(raised.message, detail=raised.detail, hint=raised.hint)  # without the frames of the run
+            error = PgctlError(self.failures.clean(str(raised)), hint=raised.hint)
             if str(error) != str(last.error) and not self._is_stopped:
                 log.warning('the task "%s" failed: %s', state.task.name, error.with_hint)
         else:
             error = PgctlError(f"an unexpected {type(raised).__name__}", hint="The member's log has the details.")
             if str(error) != str(last.error):
                 log.error('an unexpected error ended the task "%s"', state.task.name, exc_info=raised)
-        state.last = TaskResult(began, now, error, last.failures + 1, last.failing_since or now)
+        state.last = TaskResult(began, now, error, last.failures + 1)
+        self._report(state, error)
         return last.failures + 1
+
+    def _report(self, state: TaskState, error: PgctlError) -> None:
+        task = state.task
+        if not self._is_cluster_whole():
+            self.failures.clear(Subject.TASK, task.name)
+            return
+        # Unless the task is repeated, no later run may come to end its failure.
+        stands_for = NEVER if state.circumstances else PASSING
+        self.failures.note(
+            Subject.TASK, task.name, error, tolerated=PASSING, stands_for=stands_for, covered_by=task.covered_by
+        )
 
     # --- with the lock held -------------------------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.quotes import Subject
 from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.threads import Call, Pool
@@ -45,7 +46,8 @@ class Jobs:
         self._on_progress = on_progress
         self.progressed_at = Instant(0)
         """When a job last reported anything. Long steps report for as long as they make progress."""
-        self._steps, self._clock = steps, steps.clock
+        self._steps = steps
+        self._clock = steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
         self._later_conf: ServerConfig | None = None
@@ -124,36 +126,48 @@ class Jobs:
 
     def _run(self, job: Job, cancelled: threading.Event) -> None:
         begun = self._clock.now()
-        ok, message, not_begun, starting = False, "an unexpected error, see the log", False, False
+        failures = self._steps.server.failures
+        failure: PgctlError | None = PgctlError("an unexpected error, see the log")
+        result = None
         try:
-            message = self._functions[type(job)](self._steps_of(cancelled), job) or job.name
-            ok = True
-            log.info(
-                "%s done  took=%s%s",
-                job.name,
-                show_duration(self._clock.now() - begun, compact=True),
-                f" {message}" if message != job.name else "",
-            )
+            result = self._functions[type(job)](self._steps_of(cancelled), job)
+            failure = None
+            failures.clear(Subject.JOB)
+            took = show_duration(self._clock.now() - begun, compact=True)
+            log.info("%s done  took=%s%s", job.name, took, f" {result}" if result else "")
         except PgctlError as error:
-            message, not_begun, starting = error.with_hint, isinstance(error, NotBegun), isinstance(error, StillStarting)
-            log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, message)
+            failure = error
+            log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, error.with_hint)
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
-            now = self._clock.now()
-            self._change(
-                lambda state: replace(
-                    state, ended=True, ended_at=now, ok=ok, message=message, not_begun=not_begun, still_starting=starting
-                )
+            is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA  # its requester gets the reason
+            if failure is not None and not (cancelled.is_set() or is_refusal):
+                failures.note(Subject.JOB, job.name, failure)
+            self._end(result or job.name, failure)
+
+    def _end(self, result: str, failure: PgctlError | None) -> None:
+        clean = self._steps.server.failures.clean
+        message = result if failure is None else PgctlError(clean(str(failure)), hint=failure.hint).with_hint
+        self._change(
+            lambda state: replace(
+                state,
+                ended=True,
+                ended_at=self._clock.now(),
+                ok=failure is None,
+                message=message,
+                not_begun=isinstance(failure, NotBegun),
+                still_starting=isinstance(failure, StillStarting),
             )
-            self._steps.wake()
+        )
+        self._steps.wake()
 
     def _steps_of(self, cancelled: threading.Event) -> Steps:
         steps = replace(self._steps, cancelled=cancelled.is_set, change=self._change, later_conf=lambda: self._later_conf)
         return replace(steps, server=steps.server.for_job(steps.tell, steps.cancelled))
 
     def _change(self, change: Callable[[JobState], JobState]) -> None:
-        if self._state is not None:
-            self._state = change(self._state)
         self.progressed_at = self._clock.now()
+        if self._state is not None:
+            self._state = replace(change(self._state), progressed_at=self.progressed_at)
         self._on_progress()

@@ -15,8 +15,10 @@ import threading
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from pgctl.model.quotes import Subject
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.server import Server
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Seconds
 
@@ -28,6 +30,11 @@ _CALLBACK_WITHIN = Seconds(3.0)
 """Time for a callback that moves an address, to which clients then connect."""
 BALANCERS_WITHIN = Seconds(0.5)
 _AGAIN = 1.0
+_TOLERATED = 5.0
+_STANDS_FOR = 15.0
+_COVERED_BY = ("agent", "standby", "vote", "proxy", "pooler")
+"""These checks report a host that is down, or a pooler that does not answer."""
+_HINT = "Fix what the message names, or take the pooler out of postgresql.poolers. The agent keeps trying."
 
 
 class PoolerWorker:
@@ -87,7 +94,8 @@ class PoolerWorker:
 
     def _resume(self, poolers: Iterable[Pooler]) -> None:
         self._given_up.set()
-        self._paused, self._given_up = (), threading.Event()
+        self._paused = ()
+        self._given_up = threading.Event()
         for pooler in poolers:
             resume = Call(partial(self._keep_resuming, pooler, self._given_up), "pooler", self._pool)
             self._resumes = (*(each for each in self._resumes if not each.ended.is_set()), resume)
@@ -95,12 +103,17 @@ class PoolerWorker:
     def _keep_resuming(self, pooler: Pooler, given_up: threading.Event) -> None:
         self._server.callback_ended(_CALLBACK_WITHIN)
         self._balancers_know(True)
+        failures = self._server.failures
+        work = f"resume the pooler {pooler}"
         last = ""
-        while not given_up.is_set():
-            problem = self._server.resume_pooler(pooler)
-            if problem is None:
-                return
+        while not given_up.is_set() and (problem := self._server.resume_pooler(pooler)) is not None:
             if problem != last:
                 log.warning("pooler %s cannot be resumed, and is asked again until it answers: %s", pooler, problem)
+            if pooler in self._server.poolers:
+                error = ServerError(problem, hint=_HINT)
+                failures.note(
+                    Subject.TASK, work, error, tolerated=_TOLERATED, stands_for=_STANDS_FOR, covered_by=_COVERED_BY
+                )
             last = problem
             given_up.wait(_AGAIN)
+        failures.clear(Subject.TASK, work)

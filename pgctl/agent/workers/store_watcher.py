@@ -74,7 +74,7 @@ class StoreWatcher:
     """The loop sets `awaited`. A watch ends early when the DCS is closed."""
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
-        self.task = Task("DCS watch", self._watch, every=0.0, backoff=Backoff(0.1, 1.0))
+        self.task = Task("DCS watch", self._watch, every=0.0, backoff=Backoff(0.1, 1.0), covered_by=("store", "vote"))
         self.awaited = AwaitedChanges(member_keys=True)
         self._store = store
         self._wakeup = wakeup

@@ -76,7 +76,14 @@ class Watch:
 
 
 def task(services: SharedServices) -> Task:
-    return Task("WAL archive", partial(_complete_archive, services, Watch()), _EVERY, _circumstances, delay=_EVERY)
+    return Task(
+        "WAL archive",
+        partial(_complete_archive, services, Watch()),
+        _EVERY,
+        _circumstances,
+        delay=_EVERY,
+        covered_by=("backup", "archive"),
+    )
 
 
 def _complete_archive(services: SharedServices, watch: Watch) -> float | None:

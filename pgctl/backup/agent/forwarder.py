@@ -31,7 +31,14 @@ class Forwarder:
     """Other tasks call only `is_current`."""
 
     def __init__(self, handle: RepositoryHandle) -> None:
-        self.task = Task("WAL forwarding", self.tick, every=1.0, condition=self._subject_in, backoff=Backoff(1.0, 15.0))
+        self.task = Task(
+            "WAL forwarding",
+            self.tick,
+            every=1.0,
+            condition=self._subject_in,
+            backoff=Backoff(1.0, 15.0),
+            covered_by=("backup",),
+        )
         self._handle = handle
         self._clock = handle.services.clock
         self._subject: object = None

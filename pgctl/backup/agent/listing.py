@@ -70,7 +70,7 @@ def task(services: SharedServices) -> Task:
             if base_backup.has_archive(services.server.configured().options):
                 raise
 
-    return Task("last backup", read_last_backup, _EVERY, is_needed, delay=_FIRST)
+    return Task("last backup", read_last_backup, _EVERY, is_needed, delay=_FIRST, covered_by=("backup",))
 
 
 def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:

@@ -10,7 +10,6 @@ Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4
 """
 
 import logging
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from datetime import datetime
@@ -34,7 +33,6 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant, show_bytes
 
 log = logging.getLogger(__name__)
 
@@ -55,13 +53,13 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
         staged = staging.prepare(data_dir, [], 0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
-        measured = _measuring(disk_space.guarded_in_place(instance), staged, wanted.backup.size)
+        measured = script.measuring(disk_space.guarded_in_place(instance), staged, wanted.backup.size)
         both_fit = _has_room_for_both(data_dir, wanted.backup)
 
         def look() -> bool:
             if not both_fit and any(staged.iterdir()):
                 _remove_former(staged, reason, permission)
-            return measured()
+            return measured.cancelled()
 
         what = f"the restore of the backup {wanted.backup.label}"
         for command in wanted.source.restore(wanted.backup, staged):
@@ -179,25 +177,3 @@ def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
     found = own_file.values(path)
     files.write(path, config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)[0])
     return {name: found[name].replace(str(staged), str(data_dir)) for name in _COMMANDS if name in found}
-
-
-def describe_progress(restored: int, expected: int) -> str:
-    """Returns how much has been restored. The expected size, 0 if unknown, is left out once the directory exceeds it."""
-    of_expected = f" of {show_bytes(expected)}" if expected and restored <= expected else ""
-    return f"{show_bytes(restored)}{of_expected} restored"
-
-
-def _measuring(instance: Instance, place: Path, size: int) -> Callable[[], bool]:
-    """Wraps `instance.cancelled` so that it also reports the restored size. Measuring takes at most 5% of the time."""
-    clock = instance.clock
-    next_look = clock.now()
-
-    def look() -> bool:
-        nonlocal next_look
-        begun = clock.now()
-        if begun >= next_look:
-            instance.progress(describe_progress(files.size_of(place), size))
-            next_look = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
-        return instance.cancelled()
-
-    return look

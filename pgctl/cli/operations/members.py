@@ -127,7 +127,7 @@ def try_members(context: CommandContext, urls: Sequence[tuple[str, str]]) -> tup
 def causes(context: CommandContext, members: Sequence[Member]) -> str:
     """Returns what the servers of these members last said of why they do not start or stream, to end a sentence."""
     said = (
-        (status.name, quotes.of(status, Subject.JOB, Subject.SERVER))
+        (status.name, quotes.of(status, Subject.JOB) or quotes.of(status, Subject.SERVER))
         for status in ask_status(context, members, schema.DETAILED)
     )
     return "".join(f"; {name} says: {each[-1].message}" for name, each in said if each)

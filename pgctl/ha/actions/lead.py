@@ -43,7 +43,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
-from pgctl.primitives.errors import split_hint
+from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
 
 SOON = 0.5
@@ -69,7 +69,7 @@ def wait_soon(view: View) -> Plan:
 def wait_for_retry(view: View) -> Plan:
     retries = view.recall(Retries)
     left = max(0.05, retries.retry_at - view.now)
-    failure = split_hint(retries.last_failure)[0]  # the hint is among the member's problems
+    failure = Failure.parse(retries.last_failure).message  # the hint is among the member's problems
     return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {show_duration(left)}")
 
 

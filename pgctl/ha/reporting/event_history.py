@@ -1,4 +1,4 @@
-"""What the event history lacks of this view. The leader writes it, and no other member. Pure.
+"""What the event history lacks of this view. The leader writes it; others add only an agent's refusal to start. Pure.
 
 `model.events` says what the event history guarantees. The leader writes it last, after everything that a client or member
 waits for. Members report in their own keys what the leader cannot see, such as a reinitialization (`own_events`). Only the

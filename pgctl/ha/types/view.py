@@ -74,6 +74,7 @@ class JobState:
     """What the member key says of its progress, if it is a part of a live upgrade."""
     taken: Owns | None = None
     """What it owns by now, if that has changed since it began."""
+    progressed_at: Instant | None = field(default=None, compare=False)
 
     @property
     def owns(self) -> Owns:

@@ -56,7 +56,7 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
 
 def _restore(instance: Instance, name: str, method: Mapping[str, object]) -> None:
     what = f"the command of the bootstrap method {name}"
-    script.run_command(instance, what, custom_command(instance, method), {})
+    script.run_command(script.measuring(instance, instance.data_dir), what, custom_command(instance, method), {})
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery(method):

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from pgctl.config.sections import Credentials
 from pgctl.model import clone_plan
+from pgctl.model.quotes import Subject
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo, files, programs, run, version
 from pgctl.postgresql import options as pg_options
@@ -76,6 +77,7 @@ def clone(
     If there are data to replace, `make_way` is called with the name of each method before that is tried.
     """
     failures: list[ServerError] = []
+    instance.failures.clear(Subject.METHOD)
     instance = _with_programs_of(instance, source)
     if make_way is None:
         outside.clear(instance.data_dir, instance.clock.wall())
@@ -89,9 +91,11 @@ def clone(
             if instance.cancelled():
                 raise
             log.error("could not clone by the method %s: %s", method, error)
+            instance.failures.note(Subject.METHOD, method, error)
             failures.append(error)
     if not failures:
         raise ServerError("there is no server to clone from", hint="The member tries again once there is a leader.")
+    instance.failures.clear(Subject.METHOD)  # the job's own failure has them all
     last = failures[-1]
     raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last.hint)
 
@@ -340,7 +344,8 @@ def _custom(instance: Instance, method: str, section: Mapping[str, object], sour
         hosts = [(source.host, source.port)]
     what = f"the command of the method {method}"
     with staging.emptied(instance.data_dir), login.files_for(hosts, role) as environment:
-        script.run_command(instance, what, custom_command(instance, method, section, target), environment)
+        measured = script.measuring(instance, instance.data_dir)
+        script.run_command(measured, what, custom_command(instance, method, section, target), environment)
 
 
 def custom_command(instance: Instance, method: str, section: Mapping[str, object], target: str) -> list[str]:

@@ -1,16 +1,19 @@
 """Runs an operator's command that clones, makes or fills a cluster.
 
 Its output may hold a secret, such as a token of the archive, and every reader of the API sees progress and errors. So the
-output goes to a file that only this user reads, and only the sizes that pg_basebackup reports are passed on.
+output goes to a file that only this user reads. Only sizes are passed on, and the filtered lines with the error.
 """
 
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
 
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, show_bytes
 
 _SIZES = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
 
@@ -22,7 +25,7 @@ def run_command(
     environment: Mapping[str, str],
     explain: Callable[[Sequence[str]], str] = lambda _: "",
 ) -> None:
-    """Raises ServerError if it fails, with the place of its output, and with what `explain` makes of its last lines."""
+    """Runs the command. Raises ServerError if it fails, with what `explain` makes of its last lines, or else with those."""
     path = instance.pgpass.parent / f"{instance.name}.script.log"
     instance.progress(f"running {what}")
     with files.writing(path):
@@ -38,5 +41,33 @@ def run_command(
 
         done = instance.run_script(command, None, variables=environment, on_line=keep)
     if not done.ok:
-        told = (explain(done.lines), f'its output is in "{path}" on its host')
+        told = (explain(done.lines) or done.quote, f'its output is in "{path}" on its host')
         raise ServerError(f"{what} ended with status {done.status}", detail="; ".join(filter(None, told)))
+
+
+def measuring(instance: Instance, place: Path, expected: int = 0) -> Instance:
+    """Returns the instance for a command that fills `place`. It reports that size as its progress, whenever it changes.
+
+    Measuring takes at most 5% of the time.
+    """
+    clock = instance.clock
+    measure_at = clock.now()
+    reported = 0
+
+    def cancelled() -> bool:
+        nonlocal measure_at, reported
+        begun = clock.now()
+        if begun >= measure_at:
+            if (size := files.size_of(place)) != reported:
+                instance.progress(describe_progress(size, expected))
+            reported = size
+            measure_at = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
+        return instance.cancelled()
+
+    return replace(instance, cancelled=cancelled)
+
+
+def describe_progress(restored: int, expected: int) -> str:
+    """Returns how much has been restored. The expected size, 0 if unknown, is left out once the directory exceeds it."""
+    of_expected = f" of {show_bytes(expected)}" if expected and restored <= expected else ""
+    return f"{show_bytes(restored)}{of_expected} restored"

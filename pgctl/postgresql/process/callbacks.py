@@ -4,45 +4,97 @@ A command is split like a shell would split it, but runs without a shell. A new 
 children; only on_reload leaves other callbacks alone.
 """
 
+import fcntl
 import logging
+import os
+import shutil
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext, suppress
+from functools import partial
 
-from pgctl.postgresql import run
+from pgctl.model.quotes import Subject
+from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.options import Options
+from pgctl.postgresql.run import Finished
+from pgctl.primitives import linux, quoting
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, show_duration
 
 log = logging.getLogger(__name__)
 
 _LONGEST = 60.0
-"""The longest time in seconds that pre_promote or before_stop may take."""
+"""The seconds that pre_promote or before_stop may take. A callback that takes longer is reported, and left running."""
+_COPIED_WITHIN = 0.1
+_QUOTED_BYTES = 16 * 1024
+
+
+class _Callback:
+    """A running callback. `tee` passes its output on to the agent's, and keeps a copy in memory.
+
+    The agent itself must not read that pipe, because a callback and its children may outlive it.
+    """
+
+    def __init__(self, action: str, words: Sequence[str], environment: Mapping[str, str], overdue_at: Instant) -> None:
+        """Starts the callback, even if its output cannot be copied. Raises ServerError."""
+        self.action = action
+        self.overdue_at: Instant | None = overdue_at
+        self._tee: run.Program | None = None
+        self._copy: int | None = None
+        with suppress(OSError, ServerError):
+            self._copy = linux.memfd_create(action)
+            self._tee = run.start_tee(self._copy)
+        try:
+            with (self._tee and self._tee.stdin) or nullcontext() as pipe:
+                self.program = run.start(words, env=environment, stdout=pipe, stderr=pipe)
+        except ServerError:
+            self.take_output()
+            raise
+
+    def take_output(self) -> tuple[str, ...]:
+        """Returns the last lines, and ends the copy, which a child that stays would otherwise fill without limit."""
+        if self._tee is not None:
+            run.ends_within(self._tee, _COPIED_WITHIN)
+        descriptor = self._copy
+        self._copy = None
+        if descriptor is None:
+            return ()
+        with open(descriptor, "rb") as copy:
+            with suppress(OSError):
+                fcntl.fcntl(copy, linux.F_ADD_SEALS, linux.F_SEAL_GROW)
+            copy.seek(max(0, os.fstat(descriptor).st_size - _QUOTED_BYTES))
+            return tuple(copy.read().decode("utf-8", "replace").splitlines())
 
 
 class Callbacks:
-    """The running callbacks: at most one on_reload, and one other."""
+    """This runs the scripts, and notes their failures. At most one on_reload runs at a time, and one other callback."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._running: dict[str, tuple[str, run.Program]] = {}
+        self._running: dict[str, _Callback] = {}
         self._role = ""
+        self._versions: dict[str, object] = {}
+        """The command and the file of each script that has failed."""
 
     def run(self, options: Options, action: str, role: str) -> None:
         """Starts `command action role scope`, if one is configured for `action`."""
-        self.reap()
+        self.reap(options)
         self._role = role
-        command = options.callbacks.get(action)
+        command = _command(options, action)
         if not command:
             return
         place = "reload" if action == "on_reload" else "other"
         old = self._running.pop(place, None)
         if old is not None:
-            ended = "it was killed" if run.kill(old[1]) else "it could not be killed, and keeps running"
-            log.warning("callback %s was still running when callback %s began: %s", old[0], action, ended)
+            ended = "it was killed" if run.kill(old.program) else "it could not be killed, and keeps running"
+            log.warning("callback %s was still running when callback %s began: %s", old.action, action, ended)
+            old.take_output()
         try:
             words = [*run.split(command), action, role, self._instance.scope]
-            self._running[place] = (action, run.start(words, env=script_environment(self._instance.environment)))
+            environment = script_environment(self._instance.environment)
+            self._running[place] = _Callback(action, words, environment, self._instance.after(_LONGEST))
         except ServerError as error:
-            log.error("could not run callback %s: %s", action, error)
+            self._note_failure(options, action, "failed", str(error))
 
     def reloaded(self, options: Options) -> None:
         """Runs on_reload, if an earlier callback has set the server's role."""
@@ -50,39 +102,69 @@ class Callbacks:
             self.run(options, "on_reload", self._role)
 
     def ended(self, longest: Seconds) -> bool:
-        """Whether the callback that runs ends within `longest`. on_reload does not count."""
-        return "other" not in self._running or run.ends_within(self._running["other"][1], longest)
+        """Returns whether the callback that runs ends within `longest`. on_reload does not count."""
+        callback = self._running.get("other")
+        return callback is None or run.ends_within(callback.program, longest)
 
-    def wait(self, longest: Seconds) -> None:
+    def wait(self, options: Options, longest: Seconds) -> None:
         """Waits for the end of the callback that runs."""
-        action = self._running["other"][0] if "other" in self._running else ""
-        if not self.ended(longest):
-            log.warning("callback %s still runs after %.1f s: no longer waiting for it", action, longest)
-        self.reap()
+        callback = self._running.get("other")
+        if callback is not None and not self.ended(longest):
+            log.warning("callback %s still runs after %.1f s: no longer waiting for it", callback.action, longest)
+        self.reap(options)
 
-    def reap(self) -> None:
-        """Collects the callbacks that have ended, and logs failures."""
-        for place, (action, child) in list(self._running.items()):
-            status = child.poll()
-            if status is not None:
-                self._running.pop(place, None)
-                if status:
-                    log.warning("callback %s ended with status %d", action, status)
+    def reap(self, options: Options) -> None:
+        """Collects the callbacks that have ended, and forgets the failures of scripts that have been changed since."""
+        for place, callback in list(self._running.items()):
+            status = callback.program.poll()
+            if status is not None and self._running.pop(place, None) is callback:
+                self._note_end(options, callback.action, Finished(status, callback.take_output()))
+            elif callback.overdue_at is not None and self._instance.clock.now() >= callback.overdue_at:
+                callback.overdue_at = None
+                outcome = f"did not end within {show_duration(_LONGEST)}"
+                self._note_failure(options, callback.action, outcome, quoting.of_program(callback.take_output()))
+        for action, version in list(self._versions.items()):
+            if version != _version(options, action):
+                self._forget_failure(action)
 
-    def run_and_wait(self, options: Options, action: str, deadline: Instant | None) -> bool:
-        """Runs `pre_promote` or `before_stop` to its end. True if it succeeded, or if there is none."""
-        command = options.pre_promote if action == "pre_promote" else options.before_stop
+    def run_and_wait(self, options: Options, action: str, deadline: Instant | None) -> ServerError | None:
+        """Runs `pre_promote` or `before_stop` to its end. Returns its failure, or None."""
+        command = _command(options, action)
         if not command:
-            return True
+            return None
         longest = self._instance.after(_LONGEST)
         until = longest if deadline is None else Instant(min(deadline, longest))
         try:
-            done = self._instance.run_script(
-                run.split(command), until, on_line=lambda line: log.info("%s: %s", action, line)
-            )
+            done = self._instance.run_script(run.split(command), until, on_line=partial(log.info, "%s: %s", action))
         except ServerError as error:
-            log.error("could not run %s: %s", action, error)
-            return False
+            return self._note_failure(options, action, "failed", str(error))
+        return self._note_end(options, action, done)
+
+    def _note_end(self, options: Options, action: str, done: Finished) -> ServerError | None:
         if not done.ok:
-            log.error("%s ended with status %d", action, done.status)
-        return done.ok
+            return self._note_failure(options, action, f"failed with status {done.status}", done.quote)
+        self._forget_failure(action)
+        return None
+
+    def _note_failure(self, options: Options, action: str, outcome: str, words: str) -> ServerError:
+        setting = f"callbacks.{action}" if action.startswith("on_") else action
+        hint = f"Fix the script, or remove postgresql.{setting}."
+        error = ServerError(f"the {action} script {outcome}", detail=words, hint=hint)
+        log.error("%s", error)
+        self._versions[action] = _version(options, action)
+        self._instance.failures.note(Subject.SCRIPT, action, error)
+        return error
+
+    def _forget_failure(self, action: str) -> None:
+        self._versions.pop(action, None)
+        self._instance.failures.clear(Subject.SCRIPT, action)
+
+
+def _command(options: Options, action: str) -> str:
+    return {**options.callbacks, "pre_promote": options.pre_promote, "before_stop": options.before_stop}.get(action) or ""
+
+
+def _version(options: Options, action: str) -> object:
+    """Returns a value that changes with the script's command and with its program."""
+    command = _command(options, action)
+    return command, files.stamp(filter(None, map(shutil.which, command.split()[:1])))

@@ -1,27 +1,49 @@
 """Checks whether a running server could start again with its configuration, before it is stopped.
 
-When a reload finds an error, PostgreSQL only logs it and keeps the old values; the next start then fails. This module
-changes nothing. Source: PostgreSQL 15, postgres, option -C; 54.12 pg_hba_file_rules.
+When a reload finds an error, PostgreSQL only logs it and keeps the old values; the next start then fails. Only PostgreSQL
+itself judges the files. Source: PostgreSQL 15, postgres, option -C; 54.12 pg_hba_file_rules.
 """
 
 import logging
-import ssl
+import shutil
+import tempfile
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import start, start_errors
+from pgctl.postgresql.process import permissions, start, start_errors
 from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, parse_bool
 
 log = logging.getLogger(__name__)
 
+_HBA_ERRORS = "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
+_FILES = """
+SELECT sourcefile FROM pg_file_settings WHERE sourcefile IS NOT NULL
+UNION SELECT current_setting('hba_file') UNION SELECT 'postgresql.auto.conf'"""
 _TLS = """
-SELECT current_setting('ssl'), current_setting('ssl_cert_file'), current_setting('ssl_key_file'),
-       current_setting('ssl_ca_file'), current_setting('ssl_passphrase_command')
-"""
+WITH written AS MATERIALIZED (SELECT * FROM pg_file_settings)
+SELECT name, coalesce((SELECT w.setting FROM written w WHERE lower(w.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val)
+FROM pg_settings s WHERE starts_with(name, 'ssl') AND context = 'sighup'"""
+"""These are the values of the next start, which the server may not have reloaded yet."""
+_WITHOUT_SOCKET = {"listen_addresses": "", "unix_socket_directories": "", "shared_buffers": "1MB", "lc_messages": "C"}
+_HAS_NO_SOCKET = "no socket created for listening"
+"""A postmaster with those parameters exits with this message, after it has loaded its certificate."""
+_UNREADABLE_FILE = ("58P01", "42501")
 _FAILURE = "the server could not start again"
+
+
+class Inputs(NamedTuple):
+    """The running server says this about its next start. All is empty if it does not answer."""
+
+    files: tuple[Path, ...]
+    hba_errors: tuple[str, ...]
+    tls: Mapping[str, str]
 
 
 def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
@@ -29,54 +51,66 @@ def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
 
     The last two need a query to the running server, and pass if that fails.
     """
-    if (error := _start_error(instance, conf, deadline)) is not None:
+    if (error := start_error(instance, conf, read_inputs(instance, deadline), deadline)) is not None:
         raise error
 
 
-def check_and_log(instance: Instance, conf: ServerConfig, deadline: Instant) -> str | None:
-    """Checks after a change, and logs an error while there is time to fix it. Returns that error, or None."""
-    try:
-        error = _start_error(instance, conf, deadline)
-    except ServerError as unchecked:
-        log.error("%s", unchecked.with_hint)
-        return None
-    if error is not None:
-        log.error("%s", error.with_hint)
-    return None if error is None else str(error)
-
-
-def _start_error(instance: Instance, conf: ServerConfig, deadline: Instant) -> ServerError | None:
-    """The error with which a start would fail. Raises ServerError if the check cannot be run."""
-    done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
-    said = "" if done.ok else "\n".join(done.lines)
-    if (text := said or _file_faults(instance, deadline)) is None:
-        return None
-    return start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
-
-
-def _file_faults(instance: Instance, deadline: Instant) -> str | None:
-    """What is wrong with pg_hba.conf and the certificate, as the server would log it at its start; None if nothing."""
-    sql = "SELECT line_number, error FROM pg_catalog.pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
+def read_inputs(instance: Instance, deadline: Instant) -> Inputs:
+    """Asks the server which files its next start would read, and what is wrong with pg_hba.conf."""
     try:
         with connection.local(instance, "rehearsal", deadline) as conn:
-            rows = conn.rows(sql, None, deadline)
-            tls = conn.row(_TLS, None, deadline)
+            names = [name for (name,) in conn.rows(_FILES, None, deadline)]
+            tls = {name: value or "" for name, value in conn.rows(_TLS, None, deadline)}
+            hba_errors = _hba_errors(conn, deadline)
     except ServerError as error:
-        log.debug("could not check pg_hba.conf: %s", error)
-        return None
-    faults = [f"LOG:  line {number} is invalid: {error}" for number, error in rows]
-    return "\n".join([*faults, "FATAL:  could not load pg_hba.conf"]) if faults else _tls_fault(instance.data_dir, *tls)
+        log.debug("could not check pg_hba.conf and the certificate: %s", error)
+        return Inputs((), (), {})
+    paths = {
+        name: str(instance.data_dir / value) for name, value in tls.items() if value and name.endswith(("_file", "_dir"))
+    }
+    return Inputs(tuple(instance.data_dir / name for name in (*names, *paths.values())), hba_errors, tls | paths)
 
 
-def _tls_fault(data_dir: Path, tls: str, cert: str, key: str, authorities: str, passphrase: str) -> str | None:
-    """Tries to load the certificate. A running server keeps its old one, and reports a failure only in its own log."""
-    if tls != "on" or passphrase:
-        return None
+def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     try:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(data_dir / cert, data_dir / key, lambda: "")
-        if authorities:
-            context.load_verify_locations(data_dir / authorities)
-    except (OSError, ValueError) as error:
-        return f"FATAL:  could not load server certificate: {error}"
+        return tuple(f"line {number} is invalid: {error}" for number, error in conn.rows(_HBA_ERRORS, None, deadline))
+    except QueryFailed as error:
+        if error.sqlstate not in _UNREADABLE_FILE:
+            raise
+        return (error.message,)
+
+
+def start_error(instance: Instance, conf: ServerConfig, inputs: Inputs, deadline: Instant) -> ServerError | None:
+    """Returns the error with which a start would fail. Raises ServerError if the check cannot be run."""
+    done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
+    if not done.ok:
+        said: str | None = "\n".join(done.lines)
+    elif inputs.hba_errors:
+        said = "".join(f"LOG:  {error}\n" for error in inputs.hba_errors) + "FATAL:  could not load pg_hba.conf"
+    else:
+        said = _tls_error(instance, inputs.tls, deadline)
+    if not said:
+        return None
+    return start_errors.explain(said, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
+
+
+def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) -> str | None:
+    """Returns the log of a postmaster that fails only with TLS. A passphrase command may ask a person, so it is not run."""
+    if not parse_bool(tls.get("ssl")) or tls.get("ssl_passphrase_command"):
+        return None
+    permissions.restrict(instance)  # as each start does
+    with suppress(OSError), tempfile.TemporaryDirectory(prefix="pgctl-tls-") as directory:
+        for name in ("global", "pg_notify", "pg_dynshmem"):
+            Path(directory, name).mkdir()
+        Path(directory, "postgresql.conf").touch()
+        for name in ("PG_VERSION", "global/pg_control"):
+            shutil.copyfile(instance.data_dir / name, Path(directory, name))
+
+        def log_of_start(parameters: Mapping[str, str]) -> str:
+            options = (f"--{name}={value}" for name, value in {**parameters, **_WITHOUT_SOCKET}.items())
+            return "\n".join(instance.run(["postgres", "-D", directory, *options], deadline).lines)
+
+        said = log_of_start(tls)
+        if _HAS_NO_SOCKET not in said and _HAS_NO_SOCKET in log_of_start({}):
+            return said
     return None

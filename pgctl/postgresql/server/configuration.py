@@ -6,11 +6,14 @@ Before the agent stops a running server, it checks that the server could start a
 import logging
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 
 from pgctl.config import machine
 from pgctl.model import memory_limits
 from pgctl.model.member import RejectedParameter, nothing
+from pgctl.model.quotes import Subject
 from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import lockout, rejections, requirements
@@ -42,8 +45,13 @@ class Configuration:
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
         self._start_error: str | None = None
-        self._checked = False
-        """Whether `_start_error` is the result for the files as they are now."""
+        self._fallback: str | None = None
+        """Why the server was started with other files than the configured ones."""
+        self._watched: tuple[Path, ...] = ()
+        self._stamp: object = None
+        """The state of the files that a start reads, before their last dry run."""
+        self._retry_at = 0.0
+        """When the dry run is repeated if the server has not named those files."""
         self._tried = ""
         """The content of the files at the last dry run, without the upstream."""
 
@@ -79,7 +87,7 @@ class Configuration:
     @property
     def start_error(self) -> str:
         """Why the running server could not start again with its files, or with their replacements; empty if it could."""
-        return self._start_error or ""
+        return self._start_error or self._fallback or ""
 
     @property
     def overrides(self) -> tuple[str, ...]:
@@ -139,20 +147,56 @@ class Configuration:
         A new upstream or synchronous standby does not count as a change, as the server should not be kept busy then.
         """
         instance = self.instance(conf)
-        if (written := config_files.apart_from_upstream(instance)) != self._tried:
-            self._tried, self._start_error, self._checked = written, None, False
-        if self._checked and self._start_error is None:
-            return
-        self._start_error = dry_run.check_and_log(instance, conf, instance.after(_PATIENCE))
-        self._checked = True
-        if self._start_error is None:
-            config_files.keep_hba(instance)
+        written = config_files.apart_from_upstream(instance)
+        if written != self._tried or self.start_error:
+            self._tried = written
+            self._fallback = None
+            if self._try_start(conf):
+                config_files.keep_hba(instance)
+
+    def watch_files(self, conf: ServerConfig, *, force: bool) -> bool:
+        """See `Server.watch_files`. It writes no file, so it may run beside a cycle."""
+        before = self._start_error
+        is_retry_due = not self._watched and self.bare.clock.now() >= self._retry_at
+        if force or is_retry_due or files.stamp(self._watched) != self._stamp:
+            self._try_start(conf)
+        return self._start_error != before
+
+    def _try_start(self, conf: ServerConfig) -> bool:
+        """Notes whether the server could start again, and returns whether it is known that it could."""
+        instance = self.instance(conf)
+        deadline = instance.after(_PATIENCE)
+        inputs = dry_run.read_inputs(instance, deadline)
+        self._watched = inputs.files
+        self._retry_at = deadline
+        stamp = files.stamp(inputs.files)
+        try:
+            error = dry_run.start_error(instance, conf, inputs, deadline)
+        except ServerError as unchecked:
+            log.warning("could not check whether the server could start again: %s", unchecked)
+            return False
+        finally:
+            self._stamp = stamp
+        if error is not None or inputs.files:
+            self._note_start_error(error)
+        return error is None and bool(inputs.files)
+
+    def _note_start_error(self, error: ServerError | None) -> None:
+        failures = self.bare.failures
+        message = None if error is None else failures.clean(str(error))
+        if error is None:
+            failures.clear(Subject.FILES, "server")
+        elif message != self._start_error:
+            log.error("%s", error.with_hint)
+            failures.note(Subject.FILES, "server", error)
+        self._start_error = message
 
     def started(self, conf: ServerConfig, fault: str | None = None) -> None:
         """Notes that the server has started. `fault` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
-        self._tried, self._start_error = config_files.apart_from_upstream(instance), fault
-        self._checked = True
+        self._tried = config_files.apart_from_upstream(instance)
+        self._fallback = fault
+        self._note_start_error(None)
         if fault is None:
             config_files.keep_hba(instance)
 

@@ -22,6 +22,7 @@ from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import last_run, recovery_target
+from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.operations import (
@@ -91,8 +92,16 @@ class Server:
         probes: tuple[Completion, ...] = (),
         clone_methods: Mapping[str, CloneMethod] | None = None,
     ) -> None:
-        self._instance = Instance(
-            section, scope, name, clock, environment, programs.of_data, clone_methods=clone_methods or {}
+        self.failures = Failures(clock, lambda: self._instance.passwords)
+        self._instance: Instance = Instance(
+            section,
+            scope,
+            name,
+            clock,
+            environment,
+            programs.of_data,
+            clone_methods=clone_methods or {},
+            failures=self.failures,
         )
         self._configuration = Configuration(self._instance)
         self._state = StateReader(self._configuration, probes)
@@ -110,7 +119,7 @@ class Server:
 
     def probe(self, budget: Seconds) -> ServerState:
         """The state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
-        self._callbacks.reap()
+        self._callbacks.reap(self._configuration.options())
         return self._state.read(self.configured(), budget)
 
     def postmaster_fd(self) -> int | None:
@@ -287,7 +296,7 @@ class Server:
         return nullcontext(kept) if kept is not None else connection.local(self.configured(), purpose, deadline)
 
     def run_callback(self, action: str, role: str) -> None:
-        """Starts the configured callback in the background, and ends one that still runs. Its result is only logged."""
+        """Starts the configured callback in the background, and ends one that still runs."""
         self._callbacks.run(self._configuration.options(), action, role)
 
     def has_callback(self, action: str) -> bool:
@@ -300,7 +309,7 @@ class Server:
 
     def wait_for_callback(self, longest: Seconds) -> None:
         """Returns once no callback but on_reload runs, or after `longest`."""
-        self._callbacks.wait(longest)
+        self._callbacks.wait(self._configuration.options(), longest)
 
     def reconfigure(self, section: PostgresSection) -> None:
         """Uses a section that was read again; a job under way keeps the old one. For the cycle thread."""
@@ -313,7 +322,7 @@ class Server:
     def close(self) -> None:
         """Closes the handles, and leaves the server as it is."""
         self._state.probe.close()
-        self._callbacks.reap()
+        self._callbacks.reap(self._configuration.options())
 
     # --- long operations: a job thread runs one at a time; `transitions` says which is possible when ----------------------
 
@@ -459,6 +468,10 @@ class Server:
         if self.is_running():
             self._configuration.check_files(conf)
 
+    def watch_files(self, conf: ServerConfig, *, force: bool = False) -> bool:
+        """Repeats the dry run if a file has changed, or with `force`. Returns whether the result is new."""
+        return self._configuration.watch_files(conf, force=force)
+
     def promote(
         self,
         *,
@@ -479,9 +492,11 @@ class Server:
         `detail` says what happened.
         """
         self.require(Operation.PROMOTE)
-        if not self._callbacks.run_and_wait(self._configuration.options(), "pre_promote", deadline):
-            hint = "Run the script by hand and check its exit status, or remove postgresql.pre_promote."
-            raise ServerError("the pre_promote script failed", detail="the server was not promoted", hint=hint)
+        options = self._configuration.options()
+        if options.pre_promote:
+            self._instance.progress("running the pre_promote script")
+        if (failure := self._callbacks.run_and_wait(options, "pre_promote", deadline)) is not None:
+            raise failure
 
         def last_moment() -> bool:
             if not point_of_no_return():

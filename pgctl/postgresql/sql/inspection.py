@@ -3,6 +3,8 @@
 No cycle does that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
 """
 
+from typing import NamedTuple
+
 from pgctl.model.diagnosis import ChecksumFailures, Limit
 from pgctl.model.inspection import Inspection, Subscription
 from pgctl.postgresql.sql.connection import Connection
@@ -52,9 +54,44 @@ UNION ALL (
 """The agents' own replication connections last only a moment."""
 
 
+_WORKERS = """
+SELECT format('"%s" of the database "%s"', s.subname, d.datname), subenabled, w.pid, e.errors, a.backend_xid::text
+FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid
+CROSS JOIN LATERAL (SELECT coalesce({errors}, 0)) e (errors)
+LEFT JOIN pg_stat_subscription w ON subid = s.oid AND relid IS NULL AND to_jsonb(w) ->> 'leader_pid' IS NULL
+     AND (received_lsn IS NOT NULL OR last_msg_receipt_time > now() - interval '1 min')
+LEFT JOIN pg_stat_activity a ON a.pid = w.pid
+WHERE (subenabled OR (to_jsonb(s) ->> 'subdisableonerr')::bool AND errors > 0) AND NOT starts_with(s.subname, 'pgctl_')
+  AND NOT pg_is_in_recovery() AND current_setting('max_logical_replication_workers') <> '0'"""
+_WORKER_ERRORS = """(
+SELECT sum(value::bigint)::bigint FROM pg_stat_subscription_stats t, jsonb_each_text(to_jsonb(t))
+WHERE t.subid = s.oid AND key ~ '_error_count$')"""
+"""The view exists since PostgreSQL 15, and the names of its counters differ between versions."""
+
+
+class Worker(NamedTuple):
+    """The state of a subscription. It has no `pid` without an apply worker, or if that does not reach the publisher."""
+
+    is_enabled: bool
+    pid: int | None
+    errors: int
+    transaction: str | None
+
+
+def subscription_workers(conn: Connection, deadline: Instant) -> dict[str, Worker]:
+    """Returns the subscriptions that should be running on this server. Raises ServerError."""
+    sql = _WORKERS.format(errors=_WORKER_ERRORS if conn.server_version >= 150000 else "0")
+    return {name: Worker(*row) for name, *row in conn.rows(sql, None, deadline)}
+
+
 def checksum_failures(conn: Connection, deadline: Instant) -> tuple[ChecksumFailures, ...]:
     """Returns the databases in which a page has failed its checksum within the last week. Raises ServerError."""
     return tuple(ChecksumFailures(*row) for row in conn.rows(_CHECKSUM_FAILURES, None, deadline))
+
+
+def has_refused_setting(conn: Connection, deadline: Instant) -> bool:
+    """Returns whether a reload could not apply some line of the configuration files. Raises ServerError."""
+    return bool(conn.rows("SELECT 1 FROM pg_file_settings WHERE error IS NOT NULL LIMIT 1", None, deadline))
 
 
 def limits(conn: Connection, deadline: Instant) -> tuple[Limit, ...]:

@@ -22,6 +22,7 @@ _CERTIFICATE_EVERY = 5.0
 _TROUBLE_EVERY = 5.0
 """Seconds for which a member of etcd that is back, or has joined, still counts as missing: too few for an alert."""
 _PROXIES_EVERY = 5.0
+_OF_ETCD = ("store", "store-alarm", "vote")
 _VOTES_WITHIN = Seconds(2.0)
 
 
@@ -34,11 +35,18 @@ def tasks(services: SharedServices) -> Iterator[Task]:
         with suppress(PgctlError):  # its task reports that
             work()
     yield Task("host files", care.repair, _EVERY, delay=_EVERY)
-    yield Task("certificate", care.renew, _CERTIFICATE_EVERY)
+    yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _choice_of_proxies)
     if own.store.options.get("cacert") == own.rest.cafile:
-        yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_EVERY)
-        yield Task("etcd leader", care.place_etcd_leader, etcd_leader.EVERY, _is_leader, delay=etcd_leader.EVERY)
+        yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_EVERY, covered_by=_OF_ETCD)
+        yield Task(
+            "etcd leader",
+            care.place_etcd_leader,
+            etcd_leader.EVERY,
+            _is_leader,
+            delay=etcd_leader.EVERY,
+            covered_by=_OF_ETCD,
+        )
 
 
 def _is_leader(view: View) -> bool:

@@ -43,6 +43,7 @@ from pgctl.model.server_config import Replacement, ServerConfig, SlotPlan, StopM
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
+from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock, SystemClock
@@ -201,6 +202,7 @@ class FakeServer(Server):
 
     def __init__(self, phase: Phase = Phase.DOWN) -> None:
         self.phase = phase
+        self.failures = Failures(FakeClock())
         self.stop_deadline: Instant | None = None
         self.calls: list[str] = []
         self.fails: dict[str, list[ServerError]] = {}

@@ -430,3 +430,11 @@ def test_a_job_that_is_interrupted_while_the_primary_serves_leaves_it_running(ru
     monkeypatch.setattr(FakeServer, "checkpoint", lambda self, *, deadline: jobs.cancel("a rule needs the server") or True)
     assert jobs.start(job) is None and jobs.wait(PATIENCE)
     assert jobs.latest().not_begun and jobs.latest().cut_off is None
+
+
+def test_a_failure_is_published_without_secrets_until_a_job_succeeds(runner: JobRunner) -> None:
+    runner.server.fails["clone"] = [ServerError("it broke", detail="password=hush", hint="Mend it.")]
+    assert "hush" not in runner.outcome(Clone(source=SOURCE)).message
+    (quote,) = runner.server.failures.standing()
+    assert (quote.work, quote.message, quote.hint) == ("clone", "it broke: password=(hidden)", "Mend it.")
+    assert runner.outcome(Clone(source=SOURCE)).ok and not runner.server.failures.standing()

@@ -8,8 +8,9 @@ import pytest
 from pgctl.agent.workers import poolers
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.model.values.poolers import Pooler
+from pgctl.postgresql.failures import Failures
 from pgctl.primitives.errors import ServerError
-from tests.unit.agent.fakes import PATIENCE, FakeServer, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually
 
 APP = Pooler("192.0.2.20", 6432, "app")
 RESUMED = f"resume {APP}"
@@ -96,3 +97,13 @@ def test_the_cycle_does_not_repeat_the_resume_of_a_promotion(server: FakeServer,
     assert server.calls == [RESUMED, "pause poolers"]
     worker.tell("on_role_change", "primary")
     assert eventually(lambda: server.calls == [RESUMED, "pause poolers", RESUMED])
+
+
+def test_a_pooler_that_cannot_be_resumed_is_a_failure_until_it_is(server: FakeServer, worker: PoolerWorker) -> None:
+    clock = FakeClock()
+    server.failures = Failures(clock)
+    server.resume_pooler = lambda pooler: clock.sleep(1) or "login refused"
+    worker.tell("on_start", "primary")
+    assert eventually(lambda: [quote.message for quote in server.failures.standing()] == ["login refused"])
+    server.resume_pooler = lambda pooler: None
+    assert eventually(lambda: not server.failures.standing())

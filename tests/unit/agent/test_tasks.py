@@ -105,3 +105,29 @@ def test_tasks_that_hang_delay_no_other_and_do_not_run_twice():
     released.set()
     tasks.wait(PATIENCE)
     assert not any(state.running_since for state in tasks.states()[:20])
+
+
+def test_only_a_lasting_failure_is_published_and_a_success_ends_it():
+    tasks = Timed(*[ServerError("password=hush is wrong")] * 8, every=10)
+    tasks.see(True, 55)
+    assert not tasks.failures.standing() and "hush" not in tasks.explained()
+    tasks.see(True, 20)
+    (quote,) = tasks.failures.standing()
+    assert (quote.work, quote.message, quote.times) == ("sweep", "password=(hidden) is wrong", 8)
+    tasks.see(True, 10)
+    assert not tasks.failures.standing()
+
+
+def test_the_failure_of_a_task_that_no_longer_runs_ends():
+    tasks = Timed(*[ServerError("no")] * 20, every=10)
+    tasks.see(True, 70)
+    assert tasks.failures.standing()
+    tasks.see(False, 70)
+    assert not tasks.failures.standing()
+
+
+def test_failures_do_not_count_while_a_member_is_missing():
+    tasks = Timed(*[ServerError("no")] * 20)
+    tasks.start([Task("sweep", tasks._work, 10)], is_cluster_whole=lambda: len(tasks.runs) > 10)
+    tasks.see(True, 150)
+    assert len(tasks.runs) == 15 and not tasks.failures.standing()

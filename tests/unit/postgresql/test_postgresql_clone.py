@@ -58,12 +58,13 @@ def test_a_replica_methods_command(instance: Instance) -> None:
 def test_what_a_command_prints_is_for_its_owner_alone(instance: Instance, tmp_path: Path) -> None:
     told: list[str] = []
     here = replace(instance, section=replace(instance.section, pgpass=f"{tmp_path}/pgpass"))
-    words = ["sh", "-c", "echo token=hush; echo ' 10/100 kB (10%), 0/1 tablespace (hush)'; exit 3"]
+    words = ["sh", "-c", "echo token=hush is refused; echo ' 10/100 kB (10%), 0/1 tablespace (hush)'; exit 3"]
     with pytest.raises(ServerError) as failed:
         script.run_command(replace(here, progress=told.append), "the command", words, {})
     assert told == ["running the command", "10/100 kB (10%)"]
     kept = tmp_path / "alpha.script.log"
     assert "hush" not in str(failed.value) and f'"{kept}"' in str(failed.value)
+    assert "token=(hidden) is refused" in str(failed.value)
     assert "token=hush" in kept.read_text() and stat.S_IMODE(kept.stat().st_mode) == 0o600
 
 

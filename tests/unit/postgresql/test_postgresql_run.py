@@ -126,15 +126,18 @@ def test_programs_see_the_c_locale_unless_they_are_to_see_ours(instance: Instanc
     assert here.run(words, soon(), own_locale=True).lines == here.run_script(words, soon()).lines == ("en_US.UTF-8",)
 
 
+NONE = pg_options.Options()
+
+
 def running(callbacks: Callbacks) -> tuple[str, ...]:
     """The actions whose callbacks had not ended at the last look."""
-    return tuple(action for action, _ in callbacks._running.values())
+    return tuple(callback.action for callback in callbacks._running.values())
 
 
-def ended(callbacks: Callbacks, seconds: float = 60.0) -> bool:
-    until = soon(seconds)
+def ended(callbacks: Callbacks, options=NONE) -> bool:
+    until = soon(60.0)
     while running(callbacks) and CLOCK.now() < until:
-        callbacks.reap()
+        callbacks.reap(options)
         CLOCK.sleep(Seconds(0.01))
     return not running(callbacks)
 
@@ -179,10 +182,10 @@ def test_on_reload_names_the_role_that_was_told_before(instance: Instance, tmp_p
 def test_a_callback_is_waited_for_but_not_for_ever(instance: Instance, caplog: pytest.LogCaptureFixture) -> None:
     callbacks, begun = Callbacks(instance), CLOCK.now()
     callbacks.run(pg_options.merge({"callbacks": {"on_stop": "sh -c 'sleep 0.2'"}}, {}), "on_stop", "primary")
-    callbacks.wait(Seconds(30.0))
+    callbacks.wait(NONE, Seconds(30.0))
     assert not running(callbacks) and CLOCK.now() - begun >= 0.2
     callbacks.run(pg_options.merge({"callbacks": {"on_stop": "sh -c 'sleep 3600'"}}, {}), "on_stop", "primary")
-    callbacks.wait(Seconds(0.1))
+    callbacks.wait(NONE, Seconds(0.1))
     assert running(callbacks) == ("on_stop",) and "callback on_stop still runs after 0.1 s" in caplog.text
     callbacks.run(pg_options.merge({"callbacks": {"on_start": "true"}}, {}), "on_start", "replica")
     assert ended(callbacks)
@@ -192,13 +195,29 @@ def test_a_callback_is_waited_for_but_not_for_ever(instance: Instance, caplog: p
     ("command", "well"), [("", True), ("true", True), ("false", False), ("/nowhere", False), ("'", False)]
 )
 def test_pre_promote_says_whether_to_go_on(instance: Instance, command: str, well: bool) -> None:
-    assert Callbacks(instance).run_and_wait(pg_options.merge({"pre_promote": command}, {}), "pre_promote", soon()) is well
+    failure = Callbacks(instance).run_and_wait(pg_options.merge({"pre_promote": command}, {}), "pre_promote", soon())
+    assert (failure is None) is well and bool(instance.failures.standing()) is not well
 
 
 def test_before_stop_has_a_deadline(instance: Instance) -> None:
-    assert not Callbacks(instance).run_and_wait(
-        pg_options.merge({"before_stop": "sleep 3600"}, {}), "before_stop", soon(0.2)
-    )
+    failure = Callbacks(instance).run_and_wait(pg_options.merge({"before_stop": "sleep 3600"}, {}), "before_stop", soon(0.2))
+    assert "did not end before its deadline" in str(failure)
+
+
+def test_a_failed_callback_is_quoted_until_its_script_is_changed(instance: Instance, tmp_path: Path, capfd, monkeypatch):
+    monkeypatch.setattr("pgctl.postgresql.process.callbacks._COPIED_WITHIN", 60.0)
+    script = tmp_path / "move"
+    script.write_text("#!/bin/sh\necho moving; echo error: token=hush is refused >&2; exit 2\n")
+    script.chmod(0o700)
+    options = pg_options.merge({"callbacks": {"on_start": str(script)}}, {})
+    callbacks = Callbacks(instance)
+    callbacks.run(options, "on_start", "primary")
+    assert ended(callbacks, options) and "moving" in capfd.readouterr().out
+    (quote,) = instance.failures.standing()
+    assert quote.message == "the on_start script failed with status 2: error: token=(hidden) is refused"
+    script.write_text("#!/bin/sh\n")
+    callbacks.reap(options)
+    assert not instance.failures.standing()
 
 
 def test_a_deadline_is_reported_if_the_program_may_not_be_signalled(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import remove_data, set_aside
+from pgctl.postgresql.operations import remove_data, script, set_aside
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import NotBegun, ServerError
 from tests.permissions import FOR_PRESENT_DATA
@@ -191,4 +191,4 @@ def test_the_reason_of_a_failed_restore_is_told_without_the_keys(tmp_path):
 
 @pytest.mark.parametrize(("expected", "said"), [(9, "3 MB of 9 MB restored"), (2, "3 MB restored"), (0, "3 MB restored")])
 def test_no_more_is_reported_as_restored_than_the_whole(expected, said):
-    assert recover.describe_progress(3 * 1024**2, expected * 1024**2) == said
+    assert script.describe_progress(3 * 1024**2, expected * 1024**2) == said

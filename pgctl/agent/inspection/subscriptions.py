@@ -1,0 +1,62 @@
+"""Notices subscriptions whose workers keep failing. PostgreSQL starts such a worker again every few seconds."""
+
+import math
+from collections.abc import Mapping
+
+from pgctl.model.quotes import Subject
+from pgctl.postgresql.failures import Failures
+from pgctl.postgresql.sql.inspection import Worker
+from pgctl.primitives.errors import ServerError
+
+_APART = 6.0
+"""The least seconds between two samples: a little more than the default of wal_retrieve_retry_interval."""
+_STANDS_FOR = 120.0
+_HINT = "Fix the cause that the message names, or run ALTER SUBSCRIPTION with DISABLE. The server's log has the details."
+_DISABLED_HINT = "Fix the cause, and run ALTER SUBSCRIPTION with ENABLE. To leave it disabled, turn disable_on_error off."
+
+
+class SubscriptionWatch:
+    """The server's views say whether a worker fails. The log only supplies the words, because a client can forge it."""
+
+    def __init__(self, failures: Failures) -> None:
+        self._failures = failures
+        self._workers: Mapping[str, Worker] = {}
+        self._sampled_at = -math.inf
+        self._is_suspicious = False
+        self._logged = ""
+
+    def note_logged(self, error: str) -> None:
+        """Takes the error with which some worker has just exited."""
+        self._logged = error
+        self._is_suspicious = True
+
+    def is_due(self, now: float) -> bool:
+        """Returns whether a sample is needed before the next examination of the server."""
+        return self._is_suspicious and now - self._sampled_at >= _APART
+
+    def compare(self, workers: Mapping[str, Worker], now: float) -> None:
+        """Compares a sample with the last one. A failure ends when a worker has lasted, and has ended its transaction."""
+        if now - self._sampled_at < _APART:
+            return
+        self._is_suspicious = False
+        for name in self._workers.keys() - workers.keys():
+            self._failures.clear(Subject.SUBSCRIPTION, name)
+        for name, worker in workers.items():
+            last = self._workers.get(name, worker)
+            if worker.pid is None or worker.pid != last.pid or worker.errors > last.errors:
+                self._is_suspicious = True
+                error = self._error(worker)
+                self._failures.note(Subject.SUBSCRIPTION, name, error, tolerated=_APART, stands_for=_STANDS_FOR)
+            elif worker.transaction is None or worker.transaction != last.transaction:
+                self._failures.clear(Subject.SUBSCRIPTION, name)
+        self._workers = workers
+        self._sampled_at = now
+        if not self._is_suspicious:
+            self._logged = ""
+
+    def _error(self, worker: Worker) -> ServerError:
+        if not worker.is_enabled:
+            return ServerError("the server has disabled it after an error", hint=_DISABLED_HINT)
+        if self._logged:
+            return ServerError("a logical replication worker has exited", detail=self._logged, hint=_HINT)
+        return ServerError("its worker does not start, does not reach the publisher, or keeps exiting", hint=_HINT)

@@ -1,0 +1,62 @@
+"""Records in the event history why an agent does not start, since it has no API that the verdict could ask."""
+
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from datetime import UTC, datetime
+from functools import partial
+
+from pgctl.agent import this_host
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
+from pgctl.config import local
+from pgctl.dcs import factory
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.ha.types.view import View
+from pgctl.model import events
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.primitives import quoting
+from pgctl.primitives.clock import Clock, SystemClock
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Seconds
+
+_WITHIN = Seconds(2.0)
+_RUNS_AFTER = 10.0
+"""Seconds after which an agent has started. It may refuse as late as in its first cycles."""
+
+
+def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) -> None:
+    """Records the error, if enough of the configuration can be read to find the cluster."""
+    with suppress(PgctlError):
+        configuration = local.read(path, environment, only_for_dcs=True)
+        clock = SystemClock()
+        clean = partial(quoting.clean, secrets=tuple(configuration.secrets.values()))
+        failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
+        with closing(factory.open_store(this_host.store_section(configuration), clock)) as opened:
+            store = ClusterStore(opened, configuration.agent.scope)
+            _append(store, store.read(budget=_WITHIN), clock, configuration.agent.name, failure)
+
+
+def task(services: SharedServices) -> Task:
+    """Returns the task that records the end of a refusal."""
+
+    def is_on_record(view: View) -> bool:
+        return view.cluster is not None and events.refusal(view.cluster.journal, view.me) is not None
+
+    def end_refusal() -> None:
+        if (cluster := services.published_state.last_cluster) is not None:
+            _append(services.store, cluster, services.clock, services.name, "")
+
+    return Task("end of refusal", end_refusal, _RUNS_AFTER, is_on_record, delay=_RUNS_AFTER)
+
+
+def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
+    """Writes only news, and keeps one refusal of each member, because systemd starts a failing agent every second."""
+    journal = cluster.journal
+    last = events.refusal(journal, member)
+    if not journal.known or failure == (last.failed if last else ""):
+        return
+    kept = (event for event in journal.events if not failure or (event.what, event.member) != ("agent", member))
+    at = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
+    written = events.trimmed([*kept, Event(at, "agent", member, failed=failure)])
+    store.write_journal(journal._replace(events=written), expect=cluster.revision("events"), budget=_WITHIN)

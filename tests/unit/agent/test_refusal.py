@@ -1,0 +1,38 @@
+"""An agent that does not start says why in the event history."""
+
+import json
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from pgctl.agent import program, refusal, this_host
+from pgctl.config import local
+from pgctl.dcs import factory
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model import events
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
+from tests.unit.agent import site
+from tests.unit.agent.fakes import PATIENCE
+
+
+def test_a_refusal_is_recorded_once_and_ends_when_the_agent_runs(tmp_path):
+    path = tmp_path / "pgctl.yaml"
+    document = {"scope": "prod", "name": "b", "sqlite": {"path": f"{tmp_path}/dcs"}, "postgresql": {"listen": "h:x"}}
+    path.write_text(json.dumps(document))
+    section = this_host.store_section(local.read(str(path), {}, only_for_dcs=True))
+    with closing(factory.open_store(section, SystemClock())) as opened:
+        store = ClusterStore(opened, "prod")
+        store.write_journal(site.journal("a", "a", "b"), expect=0, budget=PATIENCE)
+        readings = []
+        for _ in range(2):
+            with pytest.raises(ConfigError):
+                program.run(str(path), {})
+            readings.append(store.read(budget=PATIENCE))
+        assert readings[0].revision("events") == readings[1].revision("events")
+        assert "postgresql.listen" in events.refusal(readings[1].journal, "b").failed
+
+        published = SimpleNamespace(last_cluster=readings[1])
+        refusal.task(SimpleNamespace(name="b", store=store, clock=SystemClock(), published_state=published)).work()
+        assert events.refusal(store.read(budget=PATIENCE).journal, "b") is None
