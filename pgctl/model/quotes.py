@@ -8,7 +8,6 @@ from typing import NamedTuple
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
-from pgctl.primitives.errors import split_hint
 
 _RECENT = 60.0
 """Seconds. If a message has not been repeated for longer, the time of its last repetition is shown too."""
@@ -50,12 +49,6 @@ class Quote(NamedTuple):
     """The name of the job, task or script that has failed."""
     covered_by: tuple[str, ...] = ()
     """The checks whose findings would explain that failure."""
-
-
-def of_failure(failure: str, secrets: Iterable[str] = ()) -> Quote:
-    """Returns the quote of a job's error, which is given as `PgctlError.with_hint`."""
-    message, hint = split_hint(failure)
-    return Quote(Subject.JOB, quoting.clean(message, secrets), hint=quoting.clean(hint))
 
 
 def of(answer: PeerStatus | None, *subjects: Subject) -> tuple[Quote, ...]:

@@ -10,11 +10,24 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
+from pgctl.model.quotes import Subject
 from pgctl.model.trials import Trial
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.rest import certificates
-from pgctl.verdict import cluster, members, parameters, promotion, proxies, scheduled, serving, soundness, trials
+from pgctl.verdict import (
+    cluster,
+    commits,
+    failures,
+    members,
+    parameters,
+    promotion,
+    proxies,
+    scheduled,
+    serving,
+    soundness,
+    trials,
+)
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -145,6 +158,7 @@ _START_ETCD = (
 _NO_QUORUM = "Without a quorum etcd stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
+_NOT_DONE = "Its work may not have been done, and it may fail again when it is needed."
 _MOST_ETCD = 2 * 1024**3
 """Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _MUCH_ETCD = _MOST_ETCD * 3 // 4
@@ -161,6 +175,7 @@ CHECKS = (
     Check("leader", _ERROR, "Writes fail now, or may fail soon.", stored(cluster.leader), _PROBLEM),
     Check("leader", _ERROR, "It cannot replace a synchronous standby, and without failsafe_mode it stops the primary.",
           members.leader_partitioned, _RISK),
+    Check("commits", _ERROR, "Clients that write hang.", commits.waiting, _RISK),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),
@@ -174,6 +189,13 @@ CHECKS = (
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _RISK),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
+    Check("next-start", _ERROR, "It keeps its former configuration, and stays down after a crash or a reboot.",
+          partial(failures.of_work, Subject.FILES), _PROBLEM),
+    Check("subscription-worker", _ERROR, "Its tables fall behind, and the publisher keeps WAL for it.",
+          partial(failures.of_work, Subject.SUBSCRIPTION), _RISK),
+    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=True), _RISK),
+    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=False)),
+    Check("task", _WARNING, "Its work is not done meanwhile.", partial(failures.of_work, Subject.TASK), _RISK),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.",
           members.replay, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
@@ -204,6 +226,8 @@ CHECKS = (
     Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.", promotion.unlogged_tables),
     Check("scheduled-switchover", _WARNING, "It is refused when it is due, and the primary stays where it is.",
           stored(scheduled.obstacles)),
+    Check("job", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.JOB, recent=True)),
+    Check("job", _WARNING, "The next method was used.", partial(failures.of_work, Subject.METHOD, recent=True)),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Anyone who reaches the API can restart servers and delete data.",
           stored(cluster.open_apis)),
@@ -236,7 +260,12 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
     """
     facts = [(check, fact) for check in checks for fact in check.find(reading)]
     present = {(check.id, member) for check, fact in facts for member in (fact.member, "")}
-    causes = ((check, fact) for check, fact in facts if present.isdisjoint(fact.follows))
+    causes: list[tuple[Check, Fact]] = []
+    for check, fact in facts:
+        earlier = (other for other_check, other in causes if other_check is not check and other.member in ("", fact.member))
+        is_said = fact.quoted and any(fact.quoted in other.cause or fact.quoted in other.problem for other in earlier)
+        if present.isdisjoint(fact.follows) and not is_said:
+            causes.append((check, fact))
     findings = ((check.impact, finding(fact, check.id, check.severity, check.risk)) for check, fact in causes)
     return sorted(findings, key=lambda pair: pair[1].severity is not Severity.ERROR)
 

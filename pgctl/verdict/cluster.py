@@ -21,9 +21,17 @@ from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.quotes import Quote, Subject
 from pgctl.model.trials import Trial
+from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
+from pgctl.primitives import quoting
+from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
+from pgctl.verdict import failures
+from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
+
+STALLED_AFTER = 60.0
+"""Seconds without progress after which long work is an error."""
+_IDLE_SHOWN_FROM = 10.0
 
 
 def alarms(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -35,50 +43,95 @@ def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""
     for problem in _problems(cluster, reading).get(name, ()):
-        remedy = _fix(cluster, reading, name) if name else _without_leader(cluster, reading)
-        cause = _cause(cluster, reading, name)
-        yield Fact(problem, _seen(cluster, reading, name), remedy, name, cause=cause, follows=(("pair-waits", ""),))
+        fact = _of_member(cluster, reading, name, problem) if name else _of_vacancy(cluster, reading, problem)
+        yield fact._replace(severity=None, follows=(("pair-waits", ""),))
 
 
-def _job_failure(cluster: Cluster, reading: Reading, name: str) -> Quote | None:
-    """Returns why the member's last job has failed, if its server is out of service and it reports that as a problem."""
+def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Fact:
+    """Returns the fact that there is no leader, with the failures of the members whose servers run."""
+    failed = [
+        quote._replace(message=f"{member.name}: {quote.message}")
+        for member in cluster.members
+        if member.state == State.RUNNING and (quote := _failure(cluster, reading, member.name))
+    ]
+    remedy = next((quote.hint for quote in failed if quote.hint), None) or _without_leader(cluster, reading)
+    return Fact(problem, _seen(cluster, reading, ""), remedy, cause=quotes.show(failed, reading.now))
+
+
+def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> Fact:
+    """Returns a member's problem with its cause. While a job is at work on it, that is an error only if the job stalls."""
+    fact = Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
+    job = json_values.fields(own_fields(reading.by_name[name]).get("job")) if name in reading.by_name else {}
+    running_for = json_values.seconds(job.get("for_s")) or 0.0
+    is_retry = running_for < STALLED_AFTER and _failure(cluster, reading, name) is not None
+    progress = json_values.text(job.get("progress"))
+    if not progress or is_retry or _is_in_service(cluster.member(name)):
+        return fact._replace(cause=_cause(cluster, reading, name))
+    idle = json_values.seconds(job.get("idle_s")) or 0.0
+    cause = f"{job.get('name')}, for {show_duration(running_for)}: {quoting.clean(progress)}"
+    if idle >= _IDLE_SHOWN_FROM:
+        cause += f"; no progress for {show_duration(idle)}"
+    if idle < STALLED_AFTER:
+        return fact._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
+    remedy = f"check the disks and the network of {name} and of its source, and read {agent_advice.log(cluster, name)}"
+    return fact._replace(problem=f"{problem}, and has stalled", cause=cause, remedy=remedy)
+
+
+def _is_in_service(member: Member | None) -> bool:
+    return health.is_streaming(member) or health.is_leading(member)
+
+
+def _failure(cluster: Cluster, reading: Reading, name: str) -> Quote | None:
+    """Returns the failure of the job or of the agent that keeps a member out of service."""
     member = cluster.member(name)
-    if member is None or member.state == State.RUNNING:
-        return None
-    reported = {quotes.of_failure(problem).message for problem in member.problems}
-    return next((quote for quote in quotes.of(reading.by_name.get(name), Subject.JOB) if quote.message in reported), None)
+    jobs = reading.failures(name, Subject.JOB) or failures.of_pre_promote(reading, name)
+    if member is None or not jobs or _is_in_service(member):
+        return reading.refusal(name)
+    # The agent repeats a job that it needs. An old failure that the member does not report belongs to an earlier trouble.
+    is_recent = reading.now.timestamp() - jobs[-1].last < STALLED_AFTER
+    return jobs[-1] if is_recent or jobs[-1].message in map(_message, member.problems) else None
+
+
+def _message(problem: str) -> str:
+    return quoting.clean(str(Failure.parse(problem)))
 
 
 def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]:
-    """Returns each member's problems, without the failure of a job that is quoted as their cause."""
+    """Returns each member's problems, without the failures that a finding quotes."""
 
     def shortened(member: Member) -> Member:
-        job = _job_failure(cluster, reading, member.name)
-        others = (each for each in member.problems if job is None or quotes.of_failure(each).message != job.message)
-        return member._replace(problems=tuple(others))
+        failed = (_failure(cluster, reading, member.name), *reading.failures(member.name, Subject.FILES))
+        quoted = {quote.message for quote in failed if quote}
+        return member._replace(problems=tuple(each for each in member.problems if _message(each) not in quoted))
 
-    return health.problems_by_member(cluster._replace(members=tuple(map(shortened, cluster.members))))
+    members = tuple(shortened(member) if member.problems else member for member in cluster.members)
+    return health.problems_by_member(cluster._replace(members=members))
 
 
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
-    """Returns what PostgreSQL has said of a member that does not serve or stream. Its log is preferred, for the hints."""
-    member, answer = cluster.member(name), reading.by_name.get(name)
-    if member is None or health.is_streaming(member) or health.is_leading(member):
+    """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
+    member = cluster.member(name)
+    answer = reading.by_name.get(name)
+    logged = quotes.of_last_attempt(quotes.of(answer, Subject.SERVER, Subject.CRASH))
+    if (failure := _failure(cluster, reading, name)) is not None:
+        # If the log has the same message, it also has the server's detail and hint.
+        is_logged = any(quote.message.partition(": ")[2] in failure.message for quote in logged)
+        return quotes.show(logged if is_logged else [failure], reading.now)
+    if member is None or _is_in_service(member):
         return ""
-    logged = quotes.of(answer, Subject.SERVER, Subject.CRASH)
-    job = _job_failure(cluster, reading, name)
-    if job is not None and not any(quote.message.partition(": ")[2] in job.message for quote in logged):
-        logged = (job, *logged)
     tried = (
         each for each in trials.of(answer) or () if (each.trial, each.target) == (Trial.REPLICATION, cluster.leader_name)
     )
-    return quotes.show(quotes.of_last_attempt(logged), reading.now) or next((failure.message for failure in tried), "")
+    return quotes.show(logged, reading.now) or next((each.message for each in tried), "")
 
 
 def _without_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs."""
     if (fallback := upgrade_status.lost_primary(cluster)) is not None:
         return fallback
+    for member in cluster.members:
+        if (failure := _failure(cluster, reading, member.name)) is not None and failure.work == "bootstrap":
+            return f"fix what keeps {member.name} from creating the cluster"
     explain = reading.command("explain", "-v")
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
@@ -99,23 +152,24 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
 
 def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns what to do about a member with a problem."""
-    member, logs = cluster.member(name), agent_advice.log(cluster, name)
+    member = cluster.member(name)
+    logs = agent_advice.log(cluster, name)
+    if member is not None and member.failed_start is not None:
+        return restarts.remedy(cluster, member.failed_start)
+    if (failure := _failure(cluster, reading, name)) is not None and failure.hint:
+        return failure.hint
     if member is None:
         if name in reading.by_name and reading.by_name[name].body:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
-    if member.failed_start is not None:
-        return restarts.remedy(cluster, member.failed_start)
-    if (job := _job_failure(cluster, reading, name)) is not None and job.hint:
-        return job.hint
     is_waiting = member.state == State.RUNNING and not health.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"
     if is_waiting and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if _cause(cluster, reading, name):
-        return f"fix the cause that the message names. {name} keeps trying by itself"
+        return failures.KEEPS_TRYING.format(member=name)
     if name == cluster.leader_name or member.problems:
         return f"look for the cause in the server's log and in {logs}"
     if not health.is_streaming(member):
@@ -140,8 +194,7 @@ def standbys(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
         only_waits = is_sound and not has_upstream and not health.is_streaming(member)
         for problem in problems if name not in ("", cluster.leader_name) else ():
-            fact = Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
-            yield fact._replace(cause=_cause(cluster, reading, name), follows=of_leader if only_waits else ())
+            yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else ())
 
 
 def _seen(cluster: Cluster, reading: Reading, name: str) -> str:

@@ -14,7 +14,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict import checks, kept_data, promotion, proxies, scheduled, sites
+from pgctl.verdict import checks, commits, failures, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
 from pgctl.verdict.sites import SiteLoss
@@ -227,7 +227,7 @@ def writes(reading: Reading) -> Writes:
     The members' answers count before the DCS, because the DCS lists a lost leader for a ttl.
     """
     if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
-        obstacle = _why_not_serving(primary) or _why_commits_wait(reading.known, primary) or proxies.blocked(reading)
+        obstacle = _why_not_serving(primary) or commits.why_waiting(reading.known, primary) or proxies.blocked(reading)
         return Writes(obstacle is None, obstacle or "", primary)
     if _is_standby_cluster(reading):
         return Writes(False, "this cluster follows another one")
@@ -263,16 +263,6 @@ def _why_not_serving(primary: PeerStatus) -> str | None:
     return f"{primary.name} refuses writes to prevent {wraparound.ids} wraparound" if wraparound.stopped else None
 
 
-def _why_commits_wait(cluster: Cluster | None, primary: PeerStatus) -> str | None:
-    """Returns a message if commits wait for a missing synchronous standby. Only the primary's own answer shows that."""
-    if cluster is None or not cluster.settings.synchronous or not primary.body:
-        return None
-    needs_standby = bool(cluster.sync.standbys) or cluster.settings.synchronous_mode_strict
-    standbys = json_values.rows(primary.body.get("replication"))
-    has_standby = any(standby.get("sync_state") in ("sync", "quorum") for standby in standbys)
-    return "commits wait for a synchronous standby, and none is there" if needs_standby and not has_standby else None
-
-
 # --- failover ---------------------------------------------------------------------------------------------------------
 
 
@@ -305,7 +295,10 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
 
     leader = reading.by_name.get(reading.last_leader)
     candidate = reading.statuses.get(outcome.candidates[0])
-    if candidate is not None and (hazard := hazards.of_promotion(cluster, candidate, leader)):
+    hazard = candidate and (
+        hazards.of_promotion(cluster, candidate, leader) or failures.of_promotion(reading, candidate.name)
+    )
+    if candidate is not None and hazard:
         return Failover(f"{ready} ({loss}), but {candidate.name} {hazard}", outcome.candidates, outcome.lossless)
     if outcome.lossless and leader is not None:
         # Synchronous replication does not protect these two kinds of data.

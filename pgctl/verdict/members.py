@@ -40,11 +40,13 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
     for answer in reading.answers:
         if not answer.body and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
             does = "answers, and refuses this command" if answer.refused else "is unreachable"
+            refusal = reading.refusal(answer.name)
             yield Fact(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
-                _agent_fix(reading, answer),
+                refusal.hint if refusal else _agent_fix(reading, answer),
                 answer.name,
+                cause=quotes.show([refusal], reading.now) if refusal else "",
             )
 
 

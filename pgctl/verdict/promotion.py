@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from pgctl.model import hazards, inspection
 from pgctl.model.hazards import Hazard
-from pgctl.model.values import json_values, sql_names
+from pgctl.model.values import sql_names
+from pgctl.verdict import commits
 from pgctl.verdict.reading import Fact, Reading
 
 
@@ -33,10 +34,7 @@ def sole_copy(reading: Reading) -> str | None:
     cluster, leader = reading.cluster, reading.by_name.get(reading.last_leader)
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
-    senders = json_values.rows(leader.body.get("replication"))
-    confirmed = any(sender.get("sync_state") in ("sync", "quorum") for sender in senders)
-    waits = cluster.sync.standbys or cluster.settings.synchronous_mode_strict
-    return None if confirmed or waits else leader.name
+    return None if commits.confirming(leader) or commits.standbys_needed(cluster, leader) else leader.name
 
 
 def unlogged_tables(reading: Reading) -> Iterator[Fact]:

@@ -10,15 +10,16 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_assessment, diagnosis, election, failover_outcome, health
+from pgctl.model import data_assessment, diagnosis, election, events, failover_outcome, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.diagnosis import Diagnosis
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import Quote, Subject
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import Failure, PgctlError
 
 MUCH_WAL = 1024**3
 """Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
@@ -42,6 +43,8 @@ class Fact(NamedTuple):
     """What PostgreSQL or one of its programs has said about it. It may have several lines."""
     follows: tuple[tuple[str, str], ...] = ()
     """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
+    quoted: str = ""
+    """The message, if the fact only reports a failure. It is not listed beside an earlier finding that has it."""
 
 
 class Certificate(NamedTuple):
@@ -129,6 +132,23 @@ class Reading:
         stored = {str(each.name): election.stored_status(each) for each in self.cluster.members} if self.cluster else {}
         heard = {each.name: each for each in self.answers if each.name not in stored or not (cut_off or each.refused)}
         return {**stored, **heard}
+
+    def failures(self, name: str, subject: Subject) -> list[Quote]:
+        """Returns the failures of that kind which a member has published, the latest last."""
+        published = self.diagnoses[name].quotes if name in self.diagnoses else ()
+        wanted = (quote for quote in published if quote.subject == subject and quote.message)
+        return sorted(wanted, key=lambda quote: quote.last)
+
+    def refusal(self, name: str) -> Quote | None:
+        """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
+        answers = name in self.by_name and self.by_name[name].body
+        event = events.refusal(self.known.journal, name) if self.known and not answers else None
+        if event is None:
+            return None
+        at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
+        failure = Failure.parse(event.failed)
+        hint = failure.hint or "Fix the cause that the message names, and start the agent."
+        return Quote(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=at, last=at)
 
     def current(self, cluster: Cluster) -> Cluster:
         """The cluster with the positions that the standbys have now.

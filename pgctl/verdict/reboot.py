@@ -10,7 +10,8 @@ from dataclasses import replace
 from pgctl.model import hazards, health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import State
-from pgctl.verdict import judge
+from pgctl.model.quotes import Subject
+from pgctl.verdict import commits, failures, judge
 from pgctl.verdict.judge import Failover, Level
 from pgctl.verdict.reading import Reading
 
@@ -27,7 +28,14 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         role = _of_leader(reading, cluster, judge.failover(replace(reading, votes=())))  # etcd has a sentence of its own
     else:
         role = _of_standby(reading, cluster, name)
-    return (*role, *((shortfall,) if shortfall else ()), *_of_proxies(reading, cluster, name))
+    stays_down = (f"its {each.work} would stay down: {each.message}" for each in reading.failures(name, Subject.FILES))
+    is_in_service = name == cluster.leader_name or name in _streaming(reading, cluster)
+    return (
+        *role,
+        *(stays_down if is_in_service else ()),
+        *((shortfall,) if shortfall else ()),
+        *_of_proxies(reading, cluster, name),
+    )
 
 
 def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
@@ -53,6 +61,8 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.untried(reading.statuses[best]):
         yield f"{best} would take over, which {hazard}"
+    if failure := failures.of_promotion(reading, best):
+        yield f"{best} would take over, which {failure}"
     if _commits_would_wait(reading, cluster, best):
         yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"
 
@@ -67,6 +77,8 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
         return
     elif _commits_would_wait(reading, cluster, name):
         yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
+    elif commits.would_wait_without(cluster, leader, name):
+        yield "commits would wait for it, because synchronous_standby_names is set and synchronous_mode is off"
     elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
         yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
     elif streaming <= {name} and (missing := _missing(cluster, name)):

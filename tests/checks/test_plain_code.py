@@ -35,6 +35,8 @@ READ_FIRST = (
     "rest/bodies.py",
     "rest/operation*.py",
     "verdict/alerts.py",
+    "verdict/commits.py",
+    "verdict/failures.py",
     "verdict/judge.py",
 )
 

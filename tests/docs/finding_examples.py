@@ -86,6 +86,10 @@ def quote(subject, message, times=1):
     return [{"subject": subject, "message": message, "first": NOW.timestamp() - 90, "last": NOW.timestamp(), "times": times}]
 
 
+def failed(name, subject, work, message, times=1) -> Reading:
+    return on(name, quotes=[row | {"work": work} for row in quote(subject, message, times)])
+
+
 def backups(location="s3://bucket/prod", **state) -> Reading:
     settings = Settings(postgresql={"backup_repository": location})
     return read(cluster(settings=settings, backup=BackupState(RepositoryState(location, **state))))
@@ -146,6 +150,17 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
             cluster(settings=Settings(proxy=Proxy(HOSTS, "192.0.2.50"))),
             own={name: {"holds_address": True} for name in NAMES[:2]},
         ),
+    ),
+    "commits": (on("db1", standbys_needed=1),),
+    "next-start": (failed("db1", "files", "server", 'private key file "/etc/ssl/db.key" has group or world access'),),
+    "subscription-worker": (
+        failed("db1", "subscription", '"orders" of the database "shop"', "a logical replication worker has exited", 3),
+    ),
+    "script": (failed("db2", "script", "on_start", "the on_start script failed with status 2: Operation not permitted"),),
+    "task": (failed("db1", "task", "resume the pooler 192.0.2.20:6432", "Connection refused", 9),),
+    "job": (
+        failed("db2", "job", "reinitialize", "could not clone: No space left on device"),
+        failed("db2", "method", "wal_g", "the command of the method wal_g ended with status 1: no backups found"),
     ),
     "crash": (on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),),
     "checksum": (read(own={"db3": {"damaged_pages": _PAGE}, "db1": {"sound_pages": _PAGE}}),),

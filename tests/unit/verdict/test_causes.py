@@ -47,7 +47,7 @@ def test_reinit_is_not_advised_without_evidence(changes):
 
 def test_a_failed_clone_is_quoted_once_and_its_hint_is_the_fix():
     failure = "pg_basebackup failed:  could not open lost+found  hint: Remove it."
-    quote = quotes.of_failure(failure)._replace(first=THEN, last=THEN, times=4)
+    quote = quotes.Quote("job", "pg_basebackup failed: could not open lost+found", "", "Remove it.", THEN, THEN, 4)
     cluster = site.changed(healthy(), "c", state="stopped", problems=(failure,))
     (finding,) = findings(cluster, c={"quotes": [quote._asdict()]})
     assert (finding.problem, finding.remedy) == ("c is stopped", "Remove it.")

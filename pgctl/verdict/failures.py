@@ -1,0 +1,51 @@
+"""These checks report the work that an agent has seen fail, in the words of the program that failed. They do no I/O."""
+
+from collections.abc import Iterator
+
+from pgctl.model import quotes
+from pgctl.model.member import State
+from pgctl.model.quotes import Quote, Subject
+from pgctl.verdict.reading import Fact, Reading
+
+RECENT = 3600.0
+"""Seconds for which the failure of work that is not repeated counts in full."""
+KEEPS_TRYING = "fix the cause that the message names. {member} keeps trying by itself"
+
+_PROBLEMS = {
+    Subject.SCRIPT: "the {work} script has failed on {member}",
+    Subject.JOB: 'the job "{work}" has failed on {member}',
+    Subject.METHOD: "{member} could not be cloned by the method {work}",
+    Subject.TASK: 'the task "{work}" keeps failing on {member}',
+    Subject.FILES: "the {work} of {member} could not start again with its present files",
+    Subject.SUBSCRIPTION: "the subscription {work} keeps failing on {member}",
+}
+
+
+def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Fact]:
+    """Reports the failures of one kind of work: all, or by whether they are `recent`."""
+    for answer in reading.answers:
+        if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
+            continue  # the finding about its server quotes the cause
+        for quote in reading.failures(answer.name, subject):
+            if quote.work and recent in (None, reading.now.timestamp() - quote.last < RECENT):
+                problem = _PROBLEMS[subject].format(work=quote.work, member=answer.name)
+                fact = Fact(problem, "its agent reports this", _fix(reading, answer.name, quote), answer.name)
+                follows = tuple((check, "") for check in quote.covered_by)
+                yield fact._replace(cause=quotes.show([quote], reading.now), follows=follows, quoted=quote.message)
+
+
+def _fix(reading: Reading, member: str, quote: Quote) -> str:
+    if quote.subject not in quotes.NOT_REPEATED:
+        return quote.hint or KEEPS_TRYING.format(member=member)
+    fix = quote.hint or "Fix the cause that the message names."
+    return f"{fix} The finding ends with the next success, or with `{reading.command('reload', member)}`"
+
+
+def of_pre_promote(reading: Reading, member: str) -> list[Quote]:
+    """Returns the failure of that script, which outlasts that of the promotion."""
+    return [quote for quote in reading.failures(member, Subject.SCRIPT) if quote.work == "pre_promote"]
+
+
+def of_promotion(reading: Reading, member: str) -> str | None:
+    """Returns what speaks against a promotion of that member, to follow its name."""
+    return "has a pre_promote script that failed the last time" if of_pre_promote(reading, member) else None
