@@ -219,16 +219,26 @@ _VALUES = (
 
 PURE = (
     Pure(
-        ("primitives/errors.py", "primitives/units.py", "primitives/spelling.py"),
+        ("primitives/errors.py", "primitives/units.py", "primitives/spelling.py", "primitives/quoting.py"),
         ("pgctl.primitives.errors", "pgctl.primitives.units"),
         _VALUES,
     ),
     Pure(
         ("model/*",),
-        ("pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units", "pgctl.primitives.spelling"),
+        (
+            "pgctl.model",
+            "pgctl.primitives.errors",
+            "pgctl.primitives.units",
+            "pgctl.primitives.quoting",
+            "pgctl.primitives.spelling",
+        ),
         _VALUES,
     ),
-    Pure(("ha/*",), ("pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units"), _VALUES),
+    Pure(
+        ("ha/*",),
+        ("pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units", "pgctl.primitives.quoting"),
+        _VALUES,
+    ),
     *(
         Pure(
             (f"{name}/rules/*",),

@@ -21,7 +21,7 @@ from pgctl.model.member import PendingParameter
 from pgctl.model.server import ControlData, Phase
 from pgctl.model.server_config import Replacement, SlotPlan, StopMode, WantedSlot
 from pgctl.postgresql.config import settings_copy
-from pgctl.postgresql.messages import tail
+from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import queries
@@ -995,3 +995,13 @@ def test_a_member_whose_name_begins_with_a_digit_is_cloned(alpha: Member, tmp_pa
     with member(tmp_path, "10.0.0.2", pg_bindir) as beta:
         assert beta.clone_of(alpha).caught_up(alpha)
         assert alpha.sql("SELECT slot_name FROM pg_replication_slots") == [("10_0_0_2",)]
+
+
+def test_the_error_of_a_subscriptions_worker_is_read_from_the_log(alpha, tmp_path):
+    alpha.sql(f"CREATE SUBSCRIPTION s CONNECTION 'host={tmp_path}' PUBLICATION p WITH (connect = off)")
+    alpha.sql("ALTER SUBSCRIPTION s ENABLE")
+
+    def quoted():
+        return complaints.worker_error(tail.Tail().read(alpha.server.instance)) or ""
+
+    wait_for(lambda: "could not connect to the publisher" in quoted(), what="the worker's error")
