@@ -70,12 +70,6 @@ class PgctlError(Exception):
         return self.failure.line
 
 
-def split_hint(line: str) -> tuple[str, str]:
-    """Returns the error and the hint of a line that `PgctlError.with_hint` has made."""
-    error, _, hint = line.partition(_BEFORE_HINT)
-    return error, hint
-
-
 class ConfigError(PgctlError):
     """The configuration is missing, unreadable or wrong: the operator must fix it."""
 

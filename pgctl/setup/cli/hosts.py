@@ -157,10 +157,11 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         last_job = json_values.fields(explanation.get("job"))
         is_bootstrap = last_job.get("name") == "bootstrap"
         if last_job.get("ended") and not last_job.get("ok"):
-            failure = Failure.parse(str(last_job.get("progress")))
+            error = Failure.parse(str(last_job.get("progress")))
+            failure = str(error)
             if saw_bootstrap and is_bootstrap:
-                hint = f"{failure.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
-                raise PgctlError("the server could not be created", detail=str(failure), hint=hint)
+                hint = f"{error.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
+                raise PgctlError("the server could not be created", detail=failure, hint=hint)
         else:
             saw_bootstrap |= is_bootstrap
         job = member_operations.job(explanation)
