@@ -26,7 +26,7 @@ from pgctl.model import health, outside_links
 from pgctl.model.backup import INCREMENTAL, Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, explained
+from pgctl.primitives.errors import ConfigError, PgctlError, ServerError, StoreUnreachable, UsageError, explained
 from pgctl.primitives.units import Seconds, Wall, show_bytes
 from pgctl.rest import operations as core_operations
 from pgctl.setup import configuration, defaults, host, yaml_edit
@@ -104,13 +104,13 @@ def find(
             "this host lacks pgBackRest",
             hint=distribution.read().install_command("pgbackrest"),
         )
-    source.require_program(installed)
+    _require_program(source, installed)
     context.print_status(f"reading {source.location}")
     with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
         for name, content in repository.files(source, Path(directory), {}).items():
             Path(directory, name).write_text(content, encoding="utf-8")
         chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label, timeline)
-    source.require_program(installed, chosen.found.archive.major)
+    _require_program(source, installed, chosen.found.archive.major)
     backup = chosen.stored.backup
     until = times.to_text(times.local_time(Wall(chosen.until)))
     context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
@@ -119,6 +119,14 @@ def find(
     if chosen.period.hole is not None and chosen.to is None:
         context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
     return chosen
+
+
+def _require_program(source: Repository, installed: str, major: int = 0) -> None:
+    """Raises ConfigError for a pgBackRest that is too old, so that it is listed with the host's other obstacles."""
+    try:
+        source.require_program(installed, major)
+    except ServerError as error:
+        raise ConfigError(error.message, hint=error.hint) from error
 
 
 def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:

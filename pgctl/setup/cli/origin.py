@@ -17,7 +17,7 @@ class Origin:
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """May change the command's options, and changes nothing else. `text` is the configuration of an earlier run.
 
-        A ConfigError or ServerError is reported together with the host's other obstacles.
+        A ConfigError is reported together with the host's other obstacles.
         """
 
     def proxies(self, wanted: Wanted) -> Wanted:

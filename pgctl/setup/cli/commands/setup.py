@@ -15,7 +15,7 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.errors import ConfigError, ServerError
+from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
@@ -172,7 +172,7 @@ def _ask_origin(
     """Lets the origin adapt the options. Returns all proxies that the cluster is to have, and the origin's obstacles."""
     try:
         origin.choose(wanted, text)
-    except (ConfigError, ServerError) as error:
+    except ConfigError as error:
         return front, [Obstacle(str(error), advice=error.hint)]
     return origin.proxies(front), []
 
