@@ -100,6 +100,14 @@ def clone(
     raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last.hint)
 
 
+def end_abandoned(instance: Instance) -> None:
+    """Ends the copy of an agent that was killed, which would hold the slot and write beside the next. Raises ServerError."""
+    data_dir = instance.data_dir
+    postmasters.end_programs(
+        instance, (f"\0--pgdata={data_dir / staging.NAME}", f"\0--role=replica\0--datadir={data_dir}\0")
+    )
+
+
 def usable_methods(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None) -> list[str]:
     """Returns the methods to try, by default the configured ones. Without a source, these are the ones that need none."""
     listed = instance.options.create_replica_methods if methods is None else methods

@@ -463,6 +463,25 @@ def end_all_in(instance: Instance, directory: Path) -> None:
         _kill_all(instance, fds)
 
 
+def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
+    """Kills the programs that have one of these texts in their command lines, each with the session that it leads.
+
+    A program in another container may name another data directory by the same path, and is spared. Raises ServerError.
+    """
+    place = instance.data_dir if instance.data_dir.exists() else instance.data_dir.parent
+    sessions = {}
+    matching = set()
+    for pid, _, _ in _processes():
+        with suppress(OSError):
+            sessions[pid] = os.getsid(pid)
+            command = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
+            if any(each in command for each in arguments) and os.path.samefile(f"/proc/{pid}/root{place}", place):
+                matching.add(pid)
+    if fds := _pidfds(pid for pid, session in sessions.items() if {pid, session} & matching):
+        log.warning("killing %d processes that an earlier agent has left", len(fds))
+    _kill_all(instance, fds)
+
+
 def _works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
     """Whether this is the process's working directory. Compares inodes, not names."""
     place = f"/proc/{pid}/cwd"

@@ -3,7 +3,7 @@
 import logging
 import signal
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -556,7 +556,9 @@ class Server:
         self._state.problem = ""
 
     def recover_interrupted_clone(self) -> None:
-        """Puts the data back if an earlier agent has ended while a clone replaced them. A failure is only logged."""
+        """Ends the clone of an earlier agent, and puts back the data that it was to replace. A failure is only logged."""
+        with suppress(ServerError, OSError):  # a process that survives SIGKILL writes no more
+            clone.end_abandoned(self._instance)
         try:
             replaced_data.recover(self._instance.data_dir)
         except ServerError as error:

@@ -1,12 +1,14 @@
 """Options of pg_basebackup, and the commands of the operator's own methods."""
 
 import stat
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone, script
 from pgctl.primitives.errors import ServerError
@@ -72,3 +74,20 @@ def test_without_a_source_only_methods_that_need_none_are_tried(instance: Instan
     with pytest.raises(ServerError, match="no server to clone from"):
         options = pg_options.merge({"create_replica_methods": ["mine", "basebackup"]}, {})
         clone.clone(replace(instance, options=options), None)
+
+
+def test_the_copies_of_a_killed_agent_are_ended_with_their_children_and_no_others(instance: Instance) -> None:
+    def copy(*arguments):
+        program = run.start(["sh", "-c", "sleep 3600 & echo; wait", "sh", *arguments], stdout=subprocess.PIPE)
+        program.stdout.readline()
+        return program
+
+    other = copy(*clone.custom_command(instance.at(f"{instance.data_dir}2"), "mine", {}, ""))
+    own = copy(f"--pgdata={instance.data_dir}/.pgctl-clone-x"), copy(*clone.custom_command(instance, "mine", {}, ""))
+    try:
+        clone.end_abandoned(instance)
+        assert [program.poll() for program in (*own, other)] == [-9, -9, None]
+    finally:
+        for program in (*own, other):
+            run.kill(program)
+            program.communicate(timeout=60)  # a child that is left keeps the pipe open
