@@ -20,11 +20,11 @@ from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
 from pgctl.model import api_answers, election, event_text, failover_checks, health, holdups
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
+from pgctl.model.events import LEADER_CHANGES, Event
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ExitCode, Failure, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema
@@ -321,7 +321,8 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         # A request in the DCS may still be carried out after the agent's answer timed out: a checkpoint can be slow.
         closed = now.failover_request is None and (request_seen or sent.refusal is not None)
         if requested and now.leader is not None and closed:
-            return SwitchoverResult(ExitCode.FAILED, "failed", _why_closed(cluster, following, sent), now.leader_name)
+            detail = _why_closed(cluster, following, sent) + _failed_promotions(cluster, now)
+            return SwitchoverResult(ExitCode.FAILED, "failed", detail, now.leader_name)
         if context.clock.now() >= deadline:
             if promoted:
                 late = [member for member in now.members if member.name in monitor.standbys(cluster, now)[1]]
@@ -343,6 +344,13 @@ def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -
     events = (each for each in _events(following.read()) if each.what == "unfulfilled" and each not in _events(before))
     known = next((each.why for each in events), "") or (answer and answer.text)
     return known or "the leader's agent gave it up; `pgctl explain` says why"
+
+
+def _failed_promotions(before: Cluster, now: Cluster) -> str:
+    """Returns why members could not be promoted meanwhile, to end a sentence."""
+    new = (each for each in _events(now) if each.what in LEADER_CHANGES and each.failed and each not in _events(before))
+    failures = {each.member: Failure.parse(each.failed) for each in new}
+    return "".join(f"; {name} says: {failure}" for name, failure in failures.items())
 
 
 def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> bool:
