@@ -67,5 +67,8 @@ class Soundness:
     def check_start(self, server: Server, view: View, *, insist: bool) -> bool:
         """Has the server's files tried if one has changed, or with `insist` if they are in doubt. Returns True for news."""
         conf = view.memory.conf
+        self.check_edits(server, view)
+        if self.diagnosis.edits:  # a start would first overwrite those files
+            return False
         is_in_doubt = self._has_refused_setting or bool(view.server.start_error)
         return conf is not None and server.watch_files(conf, force=insist and is_in_doubt)
