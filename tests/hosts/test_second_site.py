@@ -100,7 +100,9 @@ def create(sites):
     (sites.passphrase,) = re.findall(r"^    (\S+)$", db1.run(f"pgctl backup enable {_REPOSITORY}"), re.MULTILINE)
 
     first, *others = sites.west
-    output = first.run(f"{db1.run('pgctl token new --standby-cluster')} --yes --address {first.address}")
+    setup = f"{db1.run('pgctl token new --standby-cluster')} --yes --address {first.address}"
+    first.run(f"{setup} && systemctl stop pgctl-agent pgctl-etcd")  # as after an interrupted run
+    output = first.run(setup)
     for host, line in zip(others, re.findall(r"pgctl join .*", output), strict=False):
         host.join(line)
     sites.await_ready()
@@ -247,8 +249,6 @@ def pair_again(sites):
     sites.hosts.unite()
     line = f"{primary.run('pgctl token new --standby-cluster')} --yes"
     primary.refuses(line, "has a cluster already")
-    assert "receives its WAL" in standby.run(line)
-    standby.run("systemctl stop pgctl-agent pgctl-etcd")  # as after an interrupted run
     assert "receives its WAL" in standby.run(line)
     sites.await_ready()
     primary.run("pgctl unpair --yes")

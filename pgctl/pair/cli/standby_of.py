@@ -131,13 +131,16 @@ class _Standby(Origin):
         raise NotImplementedError
 
     def _is_standby_cluster(self, text: str) -> bool:
-        """Returns what this host's cluster is now, or else what an interrupted run was to make."""
+        """Returns what this host's cluster is now, or else what an interrupted run was to make. Raises PgctlError."""
         hosts.use_file_of_agent(self._context)
-        with suppress(PgctlError):
+        began_as_one = "standby_cluster" in json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
+        try:
             cluster = self._context.read_cluster(journal=False)
-            if cluster.config is not None:
-                return cluster.settings.standby_cluster is not None
-        return "standby_cluster" in json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
+        except PgctlError:
+            if began_as_one:
+                return True
+            raise
+        return began_as_one if cluster.config is None else cluster.settings.standby_cluster is not None
 
     def configure(self, member: Member, text: str) -> str:
         for place, value in self._entries.items():
