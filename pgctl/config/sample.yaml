@@ -191,6 +191,7 @@ bootstrap:
     # backup_second_retention: 1209600  # how far back you can restore from the second repository, rounded up to whole days
     # restore_test_interval: 604800  # the time between two restore tests; with 0 they run only on request
     # pooler_reset: on  # let the pooler of `pgctl setup` reset a session after each transaction
+    # pooler_refusal: on  # let the pooler of `pgctl setup` refuse connections while it has no primary
     # read_port_lag_check: on  # let the proxies' read port leave out standbys that are delayed or far behind
     # read_port_affinity: on  # let the proxies' read port lead all sessions from one address to one standby
     # notify: null  # where alerts go, either to the webhook `url` or to the program `command`; `heartbeat` is a URL that is requested every minute
