@@ -34,8 +34,8 @@ def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
 def clean(text: str, secrets: Iterable[str] = (), longest: int = LONGEST) -> str:
     """Returns the text as one line without secrets. A long one loses its middle, because the reason often comes last."""
     line = " ".join(without_secrets(text, secrets).split())
-    half = (longest - len("...")) // 2
-    return line if len(line) <= longest else f"{line[:half]}...{line[-half:]}"
+    head = f"{line[: longest // 2 - 2]}..."
+    return line if len(line) <= longest else head + line[len(head) - longest :]
 
 
 def of_program(output: Iterable[str], secrets: Iterable[str] = ()) -> str:
