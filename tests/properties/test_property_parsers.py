@@ -4,6 +4,7 @@ import re
 import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -29,6 +30,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.rest import certificates
 from tests.properties.test_property_codec import JSON
+from tests.unit.agent.all_handlers import HANDLERS
 
 ODD_TEXTS = st.text(st.characters(codec=None), max_size=30)
 """Halves of surrogate pairs and control characters too."""
@@ -207,7 +209,7 @@ class Answering:
     clock = SystemClock()
     options = SimpleNamespace(headers={"Server": "pgctl"})
 
-    parse = staticmethod(parse_request)
+    parse = staticmethod(partial(parse_request, known=HANDLERS))
 
     def identify(self, requester):
         yield from ()
@@ -263,7 +265,7 @@ def test_a_request_that_arrives_byte_by_byte_is_answered() -> None:
 
 @given(st.text(), ODD_TEXTS)
 def test_any_target_is_a_path(method: str, target: str) -> None:
-    request = routes.parse_request(method, target)
+    request = routes.parse_request(method, target, HANDLERS)
     assert request.path.startswith("/") and request.endpoint.count("/") == 1
 
 

@@ -334,7 +334,15 @@ def test_explain_tells_the_rule_and_what_was_passed_over() -> None:
     assert (passed["rule"], passed["failed"]) == ("follow.10", "diverged")
     assert passed["sentence"] == "the server accepts writes, and this member is not the leader: stop it"
     assert passed["because"] == "the data is not known to have diverged: there was no reason to compare it"
-    assert found["job"] == {"name": "clone", "rule": "empty.20", "for_s": 3.0, "progress": "", "ended": False, "ok": False}
+    assert found["job"] == {
+        "name": "clone",
+        "rule": "empty.20",
+        "for_s": 3.0,
+        "idle_s": 2.0,
+        "progress": "",
+        "ended": False,
+        "ok": False,
+    }
     assert (found["since_s"], found["lease_left_s"]) == (1.0, 0.0)
 
 

@@ -22,7 +22,7 @@ NAMED |= {f"ROTATE {step}": each for step, each in setup.ROTATE.items()}
 
 
 def recorded(name):
-    lines = (Path(__file__).parents[2] / "released" / "ed2ee920" / name).read_text().splitlines()
+    lines = (Path(__file__).parent / "released" / "ed2ee920" / name).read_text().splitlines()
     return [pytest.param(NAMED[operation], *rest, id=operation) for operation, *rest in map(json.loads, lines)]
 
 
