@@ -43,13 +43,15 @@ def create(layout: Layout) -> Step:
 
 def request_certificate(layout: Layout, name: str) -> Step:
     """The step that creates this host's key, which never leaves it, and its request for a certificate."""
+    what = f"a new key and a certificate request for {name}"
+    return Generate((layout.key, layout.request), what, lambda _: new_request(name))
 
-    def make(_: Wall) -> tuple[str, str]:
-        from pgctl.setup import x509
 
-        return x509.new_request(name)
+def new_request(name: str) -> tuple[str, str]:
+    """Returns a new key, and a certificate request for it."""
+    from pgctl.setup import x509
 
-    return Generate((layout.key, layout.request), f"a new key and a certificate request for {name}", make)
+    return x509.new_request(name)
 
 
 def sign(

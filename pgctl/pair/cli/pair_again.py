@@ -70,9 +70,7 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
 
 def _use_token(context: CommandContext, source: str, secret: str, name: str, address: str) -> None:
     """Presents it with a new key, so that a used token is refused. Agents remember the terms of the pair that it made."""
-    from pgctl.setup import x509  # noqa: PLC0415 - it is slow to load, and every `setup` imports this file
-
-    request = Request(secret, name, address, x509.new_request(name)[1], context.clock.wall(), other_cluster=True)
+    request = Request(secret, name, address, ca.new_request(name)[1], context.clock.wall(), other_cluster=True)
     contact.ask(source, request, hosts.LAYOUT.ca_certificate, context.clock)
 
 
