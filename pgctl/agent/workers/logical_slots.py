@@ -25,7 +25,7 @@ class LogicalSlotWorker:
     def submit(self, plan: LogicalPlan) -> None:
         """Starts the plan, unless an earlier one still runs. Every cycle submits a new plan anyway."""
         self._leader = plan.leader
-        self._tasks.run_now("logical slots", partial(self._run, plan), covered_by=("standby", "leader"))
+        self._tasks.run_now("logical slots", partial(self._run, plan), covered_by=("standby",))
 
     def result(self) -> LogicalResult:
         """The result of the last plan; empty if the leader has changed since."""

@@ -221,13 +221,14 @@ def positions(view: View) -> dict[str, int]:
     """Slot name → position for `/status`: logical ones by confirmed flush, physical by restart; this member's by its LSN.
 
     With member_slots_ttl 0 no member keeps slots for members elsewhere, and only permanent ones are written. An invalidated
-    logical slot is left out: a standby must not create one in its place.
+    logical slot is left out: a standby must not create one in its place. So is one that is still being created, which
+    would count as lost if that fails.
     """
     every, kept = bool(view.settings.member_slots_ttl), permanent(view)
     found = {
         slot.name: int(position)
         for slot in view.server.slots
-        if not (slot.type == LOGICAL and slot.wal_status == "lost")
+        if slot.type != LOGICAL or (slot.confirmed_flush_lsn and slot.wal_status != "lost")
         if not slot.temporary and (every or slot.name in kept) and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
     }
     if view.server.problem and view.last_read is not None:  # a server that gives no session still has its slots

@@ -210,3 +210,10 @@ def test_a_standby_publishes_a_slot_that_is_not_ready() -> None:
     assert member_key.member(_next(view, FEED, version=160000)).problems == ()
     without_stream = member_key.member(_next(replace(view, host=snapshots.host(nostream=True))))
     assert (without_stream.unready_slots, without_stream.problems) == (("feed",), ())
+
+
+def test_a_logical_slot_that_is_still_being_created_is_not_published() -> None:
+    """Its creation may fail, as for a missing plugin. It would then count as lost, and never be tried again."""
+    view = _with_lost_feed("a")
+    unfinished = Slot("feed", "logical", True, Lsn(0x5000000), None, "app", "pgoutput")
+    assert "feed" not in wanted_slots.positions(replace(view, server=replace(view.server, slots=(unfinished,))))
