@@ -29,21 +29,20 @@ _ANSWER_WITHIN = Seconds(1.0)
 _DELIVER_WITHIN = Seconds(10.0)
 
 
-def _is_needed(view: View) -> bool:
-    """Returns whether the setting `notify` is set, or may be: until the DCS has been read, that is unknown."""
-    return view.settings.notify is not None or view.last_read is None
-
-
 class Notifier:
     """Does nothing while the setting `notify` is absent."""
 
     def __init__(self, services: SharedServices) -> None:
-        self.task = Task("alerts", self.poll, POLL_EVERY, condition=_is_needed, delay=POLL_EVERY)
+        self.task = Task("alerts", self.poll, POLL_EVERY, condition=self._is_needed, delay=POLL_EVERY)
         self._services = services
         self._members = Members(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
         self._beat_at = 0.0
         self._beat_failure = ""
+
+    def _is_needed(self, view: View) -> bool:
+        """Returns whether the setting `notify` is set, or no poll has found yet that this agent started without it."""
+        return view.settings.notify is not None or self._state.restarted
 
     def poll(self) -> None:
         """Judges the cluster, and sends the alert and the heartbeat that are due, if they fall to this member."""
