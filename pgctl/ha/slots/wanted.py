@@ -148,8 +148,13 @@ def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
     if not use_slots(view) or not view.settings.slots:
         return {}
     taken = {*owners(view), slot_name(view.me)}
-    slots = (permanent_slot(name, definition, "primary") for name, definition in view.settings.slots.items())
-    return {slot.name: slot for slot in slots if slot is not None and slot.type == LOGICAL and slot.name not in taken}
+    return {slot.name: slot for slot in _defined_logical(view.settings) if slot.name not in taken}
+
+
+@derived
+def _defined_logical(settings: Settings) -> tuple[WantedSlot, ...]:
+    slots = (permanent_slot(name, definition, "primary") for name, definition in settings.slots.items())
+    return tuple(slot for slot in slots if slot is not None and slot.type == LOGICAL)
 
 
 def of_members(view: ReadView) -> tuple[str, ...]:
