@@ -48,10 +48,11 @@ def layout_of(disk: Path) -> Layout:
 
 def agent_document(tool: str, name: str, disk: Path, size: Size | None) -> dict[str, Any]:
     """Returns the first host's file as `setup` writes it, with only those changes that the tool or the size needs."""
-    host = facts.Host(name, (), (), (), (), is_root=True, memory=MEMORY_GIB << 30, data_space=DISK_GIB << 30)
+    host = facts.Host(name, (), {}, memory=MEMORY_GIB << 30, data_space=DISK_GIB << 30)
     kernel = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
     major = int((disk / "data/PG_VERSION").read_text())
     parameters = defaults.parameters(host, SCOPE) | defaults.crash_recovery(host._replace(kernel=kernel), major)
+    parameters["log_directory"] = "log"  # these hosts share the machine's /var/log
     rules = defaults.rules()
     if size:
         parameters["max_connections"] = str(int(parameters["max_connections"]) + size.sessions)

@@ -222,7 +222,7 @@ def test_each_button_gives_its_order(page: Browser, agent: Agent, order: str, me
     page.wait_for(DIALOG, lambda text: said in text)
     page.evaluate("document.querySelector('#yes').click()")
     given = next_order(agent)
-    assert (given.method, given.path) == (method, path)
+    assert (given.operation.method, given.operation.path) == (method, path)
     given.reply(Reply(503, "not now"))
     page.wait_for(DIALOG, lambda text: "Refused: Not now." in text)
 
