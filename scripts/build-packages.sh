@@ -23,6 +23,12 @@ after_installation() {
     cat <<'END'
 [ -d /etc/pgctl ] || mkdir -m 755 /etc/pgctl
 (umask 022 && /opt/pgctl/bin/python -I -m compileall -q /opt/pgctl/lib)
+# Bytecode keeps the directories of an earlier release. It is not removed beforehand, or an agent would start slowly meanwhile.
+find /opt/pgctl/lib -name __pycache__ -prune -exec dirname {} + | while read -r directory; do
+    set -- "$directory"/*.py
+    [ -e "$1" ] || rm -r "$directory/__pycache__"
+done
+find /opt/pgctl/lib -type d -empty -delete
 # A host that `pgctl setup` or `pgctl join` made gets this release's repairs at once.
 [ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
 # The units that were written for an installation by pip would hide those of the package.
@@ -41,12 +47,11 @@ if [ -d /run/systemd/system ]; then
     systemctl disable --now pgctl-proxy.path # first: it would start the next one again
     systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
     systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
-fi
+fi || exit
+# Files that the package manager does not know would keep it from removing their directories.
+[ ! -d /opt/pgctl/lib ] || find /opt/pgctl/lib -name __pycache__ -prune -exec rm -rf {} +
 END
 }
-
-# Before an upgrade or a removal. Files that the package manager does not know would keep it from removing their directories.
-remove_bytecode='[ ! -d /opt/pgctl/lib ] || find /opt/pgctl/lib -name __pycache__ -prune -exec rm -rf {} +'
 
 # Fills $root with the files of $target.
 lay_out() {
@@ -113,7 +118,7 @@ $(echo "$description" | sed 's/^/ /')
 END
     find "$root/etc" -type f -printf '/etc/%P\n' | sort >"$root/DEBIAN/conffiles"
     printf '#!/bin/sh\n%s\n' "$(after_installation)" >"$root/DEBIAN/postinst"
-    printf '#!/bin/sh\nif [ "$1" = remove ]; then\n%s\nfi || exit\n%s\n' "$(before_removal)" "$remove_bytecode" >"$root/DEBIAN/prerm"
+    printf '#!/bin/sh\n[ "$1" = remove ] || exit 0\n%s\n' "$(before_removal)" >"$root/DEBIAN/prerm"
     chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
     package=pgctl_$version~${system}_$architecture.deb
     dpkg-deb -Zzstd -z3 --root-owner-group --build "$root" "$place/$package" >/dev/null
@@ -141,14 +146,11 @@ Recommends: $recommended, etcd, iproute
 $description
 %install
 cp -al "$root/." "%{buildroot}"
-%pre
-$remove_bytecode
 %posttrans
 $(after_installation)
 %preun
 [ "\$1" = 0 ] || exit 0
 $(before_removal)
-$remove_bytecode
 %files
 /opt/pgctl
 /usr/share/pgctl

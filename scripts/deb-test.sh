@@ -40,7 +40,9 @@ before=$(server) killed=$(agent)
 kill -9 "$killed"
 now=$killed
 while [ "$now" = "$killed" ] || [ "$now" = 0 ]; do sleep 0.2; now=$(agent); done
+install -D /dev/null /opt/pgctl/lib/former/__pycache__/module.pyc
 dpkg -i pgctl.deb
+[ ! -e /opt/pgctl/lib/former ]
 echo "agent: $now, then $(agent); server: $before, then $(server)"
 [ "$(agent) $(server)" = "$now $before" ]
 
