@@ -17,7 +17,7 @@ _HTTP_DUMP = r"(?s)\*\*\* [\w/ ]+ \*\*\*:.*?(?=\n[^\n]*ERROR: \[|\Z)"
 _NEVER_QUOTED = r"(?i:authorization):|\b(?:STATEMENT|QUERY|CONTEXT):  |^LINE \d+: |^\+ |\d+/\d+ kB \(\d+%\)|^\W*$"
 """A login, a statement, the trace of a shell, progress, or no word at all."""
 _LOG_PREFIX = r"^[-\d]{10} [\d:.]+ P\d+ +"
-_ERROR_MARKS = (r"(?i)(?:error|exception|fatal|panic)[]:]", r"(?i)could not|cannot|unable to|fail|denied|refused", "")
+_ERROR_MARKS = (r"(?i)(?:error|assert|exception|fatal|panic)[]:]", r"(?i)could not|cannot|unable to|fail|denied|refused", "")
 """What marks the line with the error, from the surest sign to none."""
 
 

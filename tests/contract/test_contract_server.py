@@ -530,6 +530,10 @@ def test_an_archiver_that_fails_is_told_of_until_it_works_again(alpha: Member, t
 
     assert alpha.look().archive_failure == ""
     assert told(failing=True)
+    for mark in (alpha.server.instance.wal_dir / "archive_status").glob("*.ready"):
+        mark.rename(mark.with_suffix(".done"))
+    assert alpha.look().archive_failure == "", "pg_stat_archiver still names a file that no longer waits"
+    assert told(failing=True)
     (tmp_path / "archive").touch()
     assert told(failing=False)
 

@@ -15,7 +15,7 @@ from pgctl.postgresql.operations.kept_data import KeptDataReader
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.sql import queries
-from pgctl.postgresql.wal import timeline_history
+from pgctl.postgresql.wal import archive_backlog, timeline_history
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
@@ -57,6 +57,8 @@ class StateReader:
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
             outside.note(data_dir)
             self._record_parameters(instance, found, deadline)
+        if found.archive_failure and not os.path.exists(archive_backlog.mark(instance, found.archive_failure, "ready")):
+            found = replace(found, archive_failure="")  # the file no longer waits, as when the agent has archived it
         failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None
         self._archive_failing_since = failing
         timeline = found.control.last_timeline if found.control else found.timeline or 0

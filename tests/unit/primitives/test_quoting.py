@@ -13,6 +13,7 @@ CHATTER = [f"step {number} of a long script {'.' * 150}" for number in range(20)
     [
         'pg_rewind: error: could not open target file "/data/server.key": Permission denied',
         "ERROR: [045]: WAL file '000000010000000000000003' already exists in the repo1 archive with a different checksum",
+        "ASSERT: [025]: no WAL files to process",
         "WARN: unable to check pg1: [DbConnectError] unable to connect",
         "ssh: connect to host ipmi port 22: Connection refused",
         "KeyError: 'region'",
