@@ -109,6 +109,7 @@ def client(world: Any, sender: str, clock: Any) -> MemberClient:
     """The real client, on the simulated network."""
     member_client = MemberClient(CtlSection(), clock=clock)
     member_client._http = Http(world, sender)
+    member_client._http_for_polls = member_client._http
     return member_client
 
 

@@ -22,7 +22,7 @@ from pgctl.agent.fencing import guard, record, signals
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
-from pgctl.primitives import threads
+from pgctl.primitives import http_connection, threads
 from pgctl.upgrade.agent import jobs as upgrade_jobs
 from tests.sim import fence_model, local_server, network, scheduler, task_model, upgrade_model
 from tests.sim.record_agents import UnexpectedError
@@ -52,7 +52,12 @@ def _of_threads() -> Iterator[tuple[Any, str, object]]:
                 yield from ((value, method, getattr(scheduler.Thread, method)) for method in ("start", "join", "is_alive"))
 
 
+def _refuse_real_request(*_: object) -> None:
+    raise AssertionError("a simulated agent has used the real network")
+
+
 SUBSTITUTES = (
+    (http_connection.Exchange, "finish", _refuse_real_request),
     *_of_threads(),
     *(
         (module, function.__name__, function)
