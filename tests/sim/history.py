@@ -97,7 +97,8 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         max(1, plan.count),
         plan.primary_start_timeout,
     )
-    world.record.nofailover = frozenset({plan.nofailover} - {""})
+    tagged = (name for name, tag, value in plan.tags if tag == "nofailover" and value)
+    world.record.nofailover = frozenset({plan.nofailover, *tagged} - {""})
     world.record.beside = frozenset(plan.beside)
     world.record.nosync = frozenset(name for name, tag, _ in plan.tags if tag == "nosync")
     world.record.sites = dict(plan.sites)

@@ -18,14 +18,11 @@ ASTRAY = Plan(5.0, "", (Act(10.0, "foreign timeline", LEADER, number=30.0), Act(
 STRANDED = Plan(
     5.0,
     "a",
-    (
-        Act(8.0, "fail jobs", "c", 30.0),
-        Act(9.0, "reinitialize", "c"),
-        Act(12.0, "cut store", LEADER, 20.0),
-        Act(25.0, "foreign timeline", "b", number=30.0),
-    ),
+    (Act(12.0, "cut store", LEADER, 20.0), Act(25.0, "foreign timeline", "b", number=30.0)),
+    tags=(("c", "nofailover", True),),
+    first="b",
 )
-"""With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
+"""b leads, and follows a foreign timeline after its demotion. The others are tagged nofailover."""
 RARE = {
     "scheduled restarts take turns": Plan(5.0, "", (Act(1.0, "scheduled restart", LEADER, 15.0, number=2.0),)),
     "a scheduled switchover is kept": Plan(5.0, "", (Act(1.0, "scheduled switchover", LEADER, number=5.0),)),
