@@ -76,7 +76,7 @@ def test_only_the_owner_writes_to_the_repository(sites):
     main, stray = sites.main, sites.standby
     succeeds(main, "unpair", "--yes")
     listing(main)
-    succeeds(stray, "promote-cluster", "--yes")
+    succeeds(stray, "promote-cluster", "--force")
     stray.wait("it knows the owner", lambda: state(stray).displaced_by)
     assert "another cluster owns it" in backup(stray, "now", code=1)
     assert not list(sites.repository.rglob("00000002*"))
@@ -99,7 +99,7 @@ def test_a_repository_of_an_earlier_release_is_repaired(sites):
     main, stray = sites.main, sites.standby
     succeeds(main, "unpair", "--yes")
     listing(main)
-    succeeds(stray, "promote-cluster", "--yes")
+    succeeds(stray, "promote-cluster", "--force")
     backup(stray, "enable", *sites.named, "--take-over")
     write_and_archive(stray, "stray")
     stray.lose_host("dr1")
