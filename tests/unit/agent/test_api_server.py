@@ -62,8 +62,8 @@ class Site:
     def lead(self, reading: Cluster | None = None, me: MemberConfig | None = None) -> None:
         now = self.services.clock.now()
         view = View(now, CLOCK.wall(), me or snapshots.host(), snapshots.primary(), reading or snapshots.cluster("a"))
-        self.published_state.set_view(view)
         self.lease.hold(Instant(CLOCK.now() + 3600))
+        self.published_state.set_view(view)  # last, because it wakes the held health checks
 
     def connect(self, host: str = "127.0.0.1") -> socket.socket:
         return socket.create_connection((host, self.server.ports[0]), timeout=PATIENCE)
