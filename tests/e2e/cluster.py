@@ -96,6 +96,7 @@ class Cluster:
         self._store: Store | None = None
         self._state: ClusterStore | None = None
         self._killed: set[str] = set()
+        self._diverged: set[str] = set()
         """The members whose server was killed, and has not been seen to accept connections since."""
 
     # --- life ---------------------------------------------------------------------------------------------
@@ -255,6 +256,7 @@ class Cluster:
         # A receiver outlives its postmaster by some milliseconds.
         self.wait("nobody receives any more", lambda: self.query(leader, streams) == [(0,)])
         self.query(leader, "INSERT INTO diverged SELECT generate_series(1, 1000)")
+        self._diverged.add(leader)
         self.lose_host(leader)
         self.end_lease(leader)
         for name in others:
@@ -350,7 +352,13 @@ class Cluster:
         self._killed = {name for name in self._killed if not self._accepts_connections(name)}
         if self._killed & wanted:
             return False
-        return (state := self.read()) is not None and health.complete(state, wanted)
+        state = self.read()
+        if state is None or not health.complete(state, wanted):
+            return False
+        # A stream begins at the start of a segment, so a standby that has WAL of its own beyond the leader's streams, too.
+        ahead = {each.name for each in state.members if (each.replay_lsn or 0) > (each.receive_lsn or 0)}
+        self._diverged -= wanted - ahead
+        return not self._diverged & wanted
 
     def _accepts_connections(self, name: str) -> bool:
         return process.accepts_connections(self.plan.data_dir(self.plan.node(name)))
