@@ -51,10 +51,14 @@ with() (
     PATH=$bin:$PATH pytest --slow "$@"
 )
 
-part_postgresql() {
+# With the newest pgBackRest, because an older one does not know the newest PostgreSQL.
+part_postgresql() (
+    newest=${ends##*pgbackrest-}
+    PATH=$(scripts/program.sh pgbackrest "${newest%% *}"):$PATH || exit
     with postgresql "$1" -m "'not slow and (pg or e2e)'" tests/unit tests/contract \
-        tests/e2e/test_e2e_life.py tests/e2e/test_e2e_data.py tests/e2e/test_e2e_synchronous.py tests/e2e/test_e2e_slots.py
-}
+        tests/e2e/test_e2e_life.py tests/e2e/test_e2e_data.py tests/e2e/test_e2e_synchronous.py tests/e2e/test_e2e_slots.py \
+        tests/e2e/test_e2e_pair.py tests/e2e/test_e2e_pair_losses.py
+)
 part_etcd() { with etcd "$1" -k etcd tests/contract tests/e2e/test_e2e_stores.py tests/e2e/test_e2e_emptied_dcs.py; }
 # shellcheck disable=SC2046
 part_pgbackrest() { need_emulators && with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }

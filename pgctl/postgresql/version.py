@@ -10,6 +10,7 @@ OLDEST = 13
 NEWEST_KNOWN = 19
 
 SSLCRLDIR = 14
+RESTORE_COMMAND_RELOADS = 14
 REWIND_WITHOUT_CHECKPOINT = 16
 """pg_rewind sees the timeline of a promoted server before its first checkpoint."""
 REWIND_CONFIG_FILE = 15  # pg_rewind --config-file

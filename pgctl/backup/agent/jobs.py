@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
@@ -15,7 +16,9 @@ from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns, ReplayRepositories
 from pgctl.model.member import State
+from pgctl.model.server_config import ServerConfig
 from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql import files, version
 from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
@@ -31,7 +34,19 @@ restored_from: list[str] = []
 def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     """Follows only the partner's timelines. A later one of this cluster was given up."""
     ordinals = repository.configured(job.conf.postgresql)
-    return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline))
+    reconfigure = partial(_change_restore_command, steps)
+    return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline), reconfigure)
+
+
+def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
+    """Reloads the standby's configuration, and restarts a server that reads restore_command only at its start."""
+    server = steps.server
+    server.write_conf(conf, reload=True)
+    needs_restart = files.known_major(server.instance.data_dir) < version.RESTORE_COMMAND_RELOADS
+    if needs_restart and server.is_running() and not steps.cancelled():
+        server.check_restart(conf)
+        steps.shut_down(60.0, steps.ending_holdups(), drain=True)
+        steps.start(conf, steps.after(PROMOTE_WITHIN))
 
 
 def in_place(steps: Steps, job: Recover) -> str:

@@ -60,8 +60,17 @@ class _Listing(NamedTuple):
     later: tuple[TimelineHistory, ...]
 
 
-def run(server: Server, conf: ServerConfig, ordinals: Iterable[Ordinal], may_follow: Callable[[int], bool]) -> str:
-    """Returns sentences on what was replayed and what was left. `conf` has no upstream. Raises ServerError."""
+def run(
+    server: Server,
+    conf: ServerConfig,
+    ordinals: Iterable[Ordinal],
+    may_follow: Callable[[int], bool],
+    reconfigure: Callable[[ServerConfig], None],
+) -> str:
+    """Returns sentences on what was replayed and what was left. Raises ServerError.
+
+    `conf` has no upstream. `reconfigure` has the running server use a configuration with another restore_command.
+    """
     instance = server.configured(conf)
     before = server.positions(SILENT_AFTER)
     own = timeline_history.of(instance, before.timeline or 0)
@@ -72,17 +81,19 @@ def run(server: Server, conf: ServerConfig, ordinals: Iterable[Ordinal], may_fol
     later = list(dict.fromkeys(line for listing in listings for line in listing.later))
     archived = reduce(or_, (listing.files for listing in listings), WalFiles())
     way = continuation.find(Wal(own, segments.size(instance)), before.lsn, later, archived)
+    after = before
     if way.files:
         try:
-            server.write_conf(replace(conf, restore_command=_RESTORE_COMMAND, recovery_min_apply_delay="0"), reload=True)
+            reconfigure(replace(conf, restore_command=_RESTORE_COMMAND, recovery_min_apply_delay="0"))
             left += _replay(instance, way, [listing.tool for listing in listings])
+            after = server.positions(SILENT_AFTER)
         finally:
             shutil.rmtree(instance.data_dir / _OFFERED, ignore_errors=True)
-            server.write_conf(conf, reload=True)
+            reconfigure(conf)
     left += way.left
     for sentence in left:
         log.warning("%s", sentence)
-    return _describe(before, server.positions(SILENT_AFTER) if way.files else before, left)
+    return _describe(before, after, left)
 
 
 def _describe(before: Positions, after: Positions, left: list[str]) -> str:
