@@ -1,7 +1,7 @@
 """`pgctl setup`: create a cluster of one member, and its DCS, on this host. Other hosts join it later."""
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,8 +19,9 @@ from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
+from pgctl.setup.configuration import Member
 from pgctl.setup.facts import Obstacle
-from pgctl.setup.steps import Call
+from pgctl.setup.steps import Call, Step
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
@@ -136,28 +137,12 @@ def setup(
         hosts.end_dry_run(context, found)
         return
 
-    context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
-    context.if_interrupted = hosts.CONTINUE
-    host.Worker(hosts.LAYOUT).run(steps)
-    if member.store is None:
-        hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
-    hosts.use_file_of_agent(context)
-    origin.finish()
-    hosts.wait_until_up(context, member.name)
+    _start(context, member, text, steps, origin)
     proxies.install(context, front, ask=not yes)
     host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))
     hosts.act_as_owner(keep_root=False)
     cluster = context.read_cluster(journal=False)
-    own = cluster.member(member.name)
-    if cluster.leader_name == member.name and cluster.settings.standby_cluster is None:
-        outcome.check_primary(context, member)
-    if own is not None and own.pending_restart:
-        context.print_message(
-            "\nThe server was not interrupted. Before applications and other hosts reach it in the cluster, restart it:\n\n"
-            f"    pgctl restart {member.scope} {member.name} --pending"
-        )
-    elif all_proxies.given:
-        outcome.check_proxies(context, member.name)
+    _check_outcome(context, cluster, member, has_proxies=all_proxies.given)
     applications.admit(context, cluster, database, networks)
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
@@ -175,6 +160,32 @@ def _ask_origin(
     except ConfigError as error:
         return front, [Obstacle(str(error), advice=error.hint)]
     return origin.proxies(front), []
+
+
+def _start(context: CommandContext, member: Member, text: str, steps: Sequence[Step], origin: Origin) -> None:
+    """Runs the steps, and waits for etcd and the server. `text` is the agent's configuration. Raises PgctlError."""
+    context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
+    context.if_interrupted = hosts.CONTINUE
+    host.Worker(hosts.LAYOUT).run(steps)
+    if member.store is None:
+        hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
+    hosts.use_file_of_agent(context)
+    origin.finish()
+    hosts.wait_until_up(context, member.name)
+
+
+def _check_outcome(context: CommandContext, cluster: Cluster, member: Member, *, has_proxies: bool) -> None:
+    """Tries the server and its proxies as a client would. An adopted server needs a restart first. Raises PgctlError."""
+    own = cluster.member(member.name)
+    if cluster.leader_name == member.name and cluster.settings.standby_cluster is None:
+        outcome.check_primary(context, member)
+    if own is not None and own.pending_restart:
+        context.print_message(
+            "\nThe server was not interrupted. Before applications and other hosts reach it in the cluster, restart it:\n\n"
+            f"    pgctl restart {member.scope} {member.name} --pending"
+        )
+    elif has_proxies:
+        outcome.check_proxies(context, member.name)
 
 
 def _print_connection_string(context: CommandContext, cluster: Cluster, database: str, password: str | None) -> None:
