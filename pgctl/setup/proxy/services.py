@@ -164,7 +164,7 @@ def certify(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> str:
 
 def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step], layout: Layout) -> tuple[str, ...]:
     """Writes the files and runs the steps, unless that was done for the same texts. Returns the unit if it did."""
-    digest = ca.digest(repr((files, also_read)))
+    digest = stamp_text(files, also_read)
     with privileges.as_root():
         if host.text_of(_stamp(unit)) == digest and all(os.path.exists(file.path) for file in files):
             return ()
@@ -175,6 +175,18 @@ def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step
     except PgctlError as error:
         raise PgctlError(error.message, detail=error.detail, hint=f"`journalctl -u {unit}` may say why.") from error
     return (unit,)
+
+
+def stamp_text(files: Sequence[File], also_read: str) -> str:
+    """Returns the digest of what a unit has loaded.
+
+    It is stored, so its input is spelled alike in all releases. Otherwise installing a package would reload every proxy.
+    """
+    spelled = ", ".join(
+        f"File(path={each.path!r}, text={each.text!r}, mode={each.mode}, keep={each.keep})" for each in files
+    )
+    comma = "," if len(files) == 1 else ""
+    return ca.digest(f"(({spelled}{comma}), {also_read!r})")
 
 
 def _stamp(unit: str) -> str:

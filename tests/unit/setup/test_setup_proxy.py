@@ -15,6 +15,7 @@ from pgctl.primitives.units import Wall
 from pgctl.setup import ca, defaults, host
 from pgctl.setup.proxy import access, programs, services
 from pgctl.setup.proxy.programs import Site
+from pgctl.setup.steps import File
 from tests.balancer import HAPROXY, needs_haproxy
 
 THREE = Proxy({"db1": "192.0.2.1", "db2": "192.0.2.2", "db3": "192.0.2.3"}, "192.0.2.50", pooler=True)
@@ -173,3 +174,11 @@ def test_haproxy_accepts_its_file(proxy, layout, tmp_path):
     (tmp_path / "haproxy.cfg").write_text(file.text)
     done = subprocess.run([HAPROXY, "-c", "-f", tmp_path / "haproxy.cfg"], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("count", "stamp_of_ed2ee920"), [(0, "b8bd260fa70333c4"), (1, "26a63aed38f21607"), (2, "62055ab40bb366af")]
+)
+def test_unchanged_files_have_the_stamp_that_an_earlier_release_wrote(count, stamp_of_ed2ee920):
+    files = (File("/a", "it's\n", 0o644), File("/b", "", keep=True))
+    assert services.stamp_text(files[:count], "certificate\n").startswith(stamp_of_ed2ee920)
