@@ -103,6 +103,6 @@ def test_a_cluster_that_has_the_reset_keeps_it_and_learns_who_uses_the_pooler(ho
         shop.install(host)
     assert db1.run(state) == before
     assert shop.resets(hosts[3])
-    said = db1.run("pgctl upgrade --force")
+    said = db1.run("pgctl upgrade --force 2>&1")
     assert _USERS in said and "pooler_refusal: " in said and "pooler_reset: " not in said
     assert f"@{hosts.address(50)}:5000/" in url_in(db1.run("pgctl setup --yes --database shop"))
