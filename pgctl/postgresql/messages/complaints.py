@@ -40,6 +40,8 @@ _OF_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecogniz
 """What a message has that explains the FATAL of a start. A statement comes only after a colon."""
 _VALUE = r'(?s)(?:(?<=: )|(?<=^value ))["«»„“].*'
 """Where a message repeats the value of a column."""
+_SCHEMA_MISMATCH = "logical replication target relation "
+"""How the messages begin that list the names of columns in that place."""
 _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
@@ -82,7 +84,11 @@ def worker_error(entries: Sequence[Entry]) -> str | None:
     """Returns the error with which a subscription's worker has last exited, without the values of rows."""
     ended = _ended_processes([entry for entry in entries if "logical replication" in entry.message])
     errors = [entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *ended)]
-    return quoting.clean(re.sub(_VALUE, quoting.HIDDEN, errors[-1].message)) if ended and errors else None
+    if not (ended and errors):
+        return None
+    last = errors[-1]
+    has_only_names = last.english.startswith(_SCHEMA_MISMATCH)
+    return quoting.clean(last.message if has_only_names else re.sub(_VALUE, quoting.HIDDEN, last.message))
 
 
 def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:

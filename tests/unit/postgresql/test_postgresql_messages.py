@@ -211,7 +211,14 @@ WORKER_EXITS = 'background worker "logical replication apply worker" (PID 7) exi
 
 
 @pytest.mark.parametrize("kind", ["stderr", "csvlog", "jsonlog"])
-@pytest.mark.parametrize(("said", "quoted"), [('no "t"', 'no "t"'), ('invalid input: "s3cr3t"', "invalid input: (hidden)")])
+@pytest.mark.parametrize(
+    ("said", "quoted"),
+    [
+        ('no "t"', 'no "t"'),
+        ('invalid input: "s3cr3t"', "invalid input: (hidden)"),
+        ('logical replication target relation "public.t" is missing replicated columns: "a", "b"',) * 2,
+    ],
+)
 def test_the_error_of_a_subscriptions_worker_is_quoted_without_values(kind, said, quoted):
     text = structured(
         kind,
