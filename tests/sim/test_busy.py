@@ -17,8 +17,12 @@ pytestmark = pytest.mark.sim
 DIRTY = Act(5, BATCH, LEADER, 70, number=15.0)
 
 
+def busy_plan(*acts, **settings):
+    return replace(swarm.AS_SET_UP, acts=acts, probes=False, **settings)
+
+
 def played(*acts, **settings):
-    outcome = run(1, replace(swarm.AS_SET_UP, acts=acts, probes=False, **settings))
+    outcome = run(1, busy_plan(*acts, **settings))
     assert not outcome.violations, shorter(outcome)
     return outcome
 

@@ -10,6 +10,7 @@ from tests.sim.history import run
 from tests.sim.modes import LIVE, STALL, UPGRADE, Mode
 from tests.sim.record import ActBegan, WritesBegan, WritesEnded
 from tests.sim.shrink import shorter
+from tests.sim.test_busy import DIRTY, busy_plan
 
 ALIVE = 63
 """Histories that show that the simulated world is alive."""
@@ -24,6 +25,9 @@ STRANDED = Plan(
 )
 """b leads, and follows a foreign timeline after its demotion. The others are tagged nofailover."""
 RARE = {
+    "no checkpoint delays synchronous commits": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),
+    "a switchover waits for replay": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),
+    "a rewind finds its WAL": busy_plan(DIRTY, Act(20, "lose host", LEADER, 40)),
     "scheduled restarts take turns": Plan(5.0, "", (Act(1.0, "scheduled restart", LEADER, 15.0, number=2.0),)),
     "a scheduled switchover is kept": Plan(5.0, "", (Act(1.0, "scheduled switchover", LEADER, number=5.0),)),
     "a synchronous standby takes over": Plan(9.0, "", (Act(10.0, "lose host", LEADER, 66.0),), Mode.SYNCHRONOUS),
