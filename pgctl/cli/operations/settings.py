@@ -1,6 +1,7 @@
 """Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from pgctl.cli import target
@@ -13,8 +14,12 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import show_list
 from pgctl.rest import operations
+
+_REPORT_WITHIN = 5.0
+"""Seconds for an agent that has read new parameters to check them, reload its server, and report."""
 
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
@@ -62,6 +67,25 @@ def check_parameters(
     answers = {result.member: check.needs_restart for result in results if (check := result.read(operations.CHECK_SETTINGS))}
     restarts = {name: answers.get(name) for name in sorted(target.registered(cluster))} if parameters else {}
     return ParameterCheck(_rejections(context, results) if new_values else (), restarts)
+
+
+def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: Restarts) -> None:
+    """Waits until the members report the restarts that a stored change needs, and warns of those that do not.
+
+    `pgctl restart --pending` goes by these reports, so in a script's next line it would silently leave a member out.
+    """
+    awaited = {name for name, parameters in restarts.items() if parameters}
+    if not awaited:
+        return
+
+    def have_all_reported(now: Cluster) -> bool:
+        awaited.difference_update(member.name for member in now.members if member.pending_restart)
+        return not awaited
+
+    with suppress(StoreUnreachable):
+        context.read_until(cluster.scope, context.deadline(cluster.settings.loop_wait + _REPORT_WITHIN), have_all_reported)
+    if awaited:
+        context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
 
 
 def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:

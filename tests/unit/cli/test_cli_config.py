@@ -7,8 +7,9 @@ import pytest
 import yaml
 
 from pgctl.cli.commands.control import edit_config
+from pgctl.cli.context import CommandContext
 from pgctl.model.member import RejectedParameter
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 
 STORED = {"ttl": 30, "loop_wait": 10, "retry_timeout": 10}
@@ -244,9 +245,28 @@ def test_of_a_repeated_key_the_last_one_is_stored_with_a_warning(prod: FakeClust
 )
 def test_the_members_say_whether_the_change_needs_a_restart(prod: FakeCluster, answers, said) -> None:
     for name, answer in zip("abc", answers, strict=True):
+        prod.put(f"members/{name}", {**prod.get(f"members/{name}"), "pending_restart": bool(answer)})
         prod.agent(name).answers["POST", "/config"] = (200, {"rejected": [], "needs_restart": answer})
     assert prod.run("edit-config", "-p", "x=1", "-qy").stdout.startswith(f"Stored. {said}")
     removed = json.loads(prod.run("edit-config", "-p", "x=null", "-y", "-f", "json").stdout)
     assert removed["needs_restart"] == {name: answer for name, answer in zip("abc", answers, strict=True) if answer != []}
     assert prod.agent("a").changes()[-1] == ("POST", "/config", {"postgresql": {"parameters": {"x": None}}})
     assert prod.run("edit-config", "-s", "ttl=60", "-qy").stdout == "Stored. No member needs a restart for this change.\n"
+
+
+@pytest.mark.parametrize(("reporting", "warning"), [("abc", ""), ("a", "warning: no pending restart shows for b and c yet")])
+def test_it_returns_once_the_members_report_their_pending_restarts(prod, monkeypatch, reporting, warning):
+    late = list(reporting)
+
+    def next_report(*_):
+        if not late:
+            raise StoreUnreachable("the DCS does not answer")
+        key = f"members/{late.pop()}"
+        prod.put(key, {**prod.get(key), "pending_restart": True})
+
+    monkeypatch.setattr(CommandContext, "wait_for_change", next_report)
+    for agent in prod.agents.values():
+        agent.answers["POST", "/config"] = (200, {"rejected": [], "needs_restart": ["shared_buffers"]})
+    result = prod.run("edit-config", "-p", "shared_buffers=24MB", "-qy")
+    assert (result.exit_code, late) == (0, [])
+    assert result.stderr.partition(": check")[0] == warning

@@ -205,6 +205,9 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             "nothing was stored: another user changed the settings meanwhile",
             hint="Run the command again: it starts from the settings as they are now.",
         )
+    context.sent_requests.append("the change of the settings")
+    if not checked.rejected:  # a value that a server rejects never becomes pending
+        settings_operations.await_pending_restarts(context, cluster, checked.restarts)
     return context.print_output(render(cluster, changed, checked.restarts, changed=True))
 
 
