@@ -96,8 +96,9 @@ class Cluster:
         self._store: Store | None = None
         self._state: ClusterStore | None = None
         self._killed: set[str] = set()
-        self._diverged: set[str] = set()
         """The members whose server was killed, and has not been seen to accept connections since."""
+        self._diverged: set[str] = set()
+        """The members that `diverge` left with WAL of their own, and that have not been seen without it since."""
 
     # --- life ---------------------------------------------------------------------------------------------
 
