@@ -27,12 +27,15 @@ class Subject(StrEnum):
     METHOD = "method"  # a way to clone
     SCRIPT = "script"
     TASK = "task"
+    OPTIONAL_TASK = "optional task"  # apart from TASK, for which earlier releases raise an alert
     FILES = "files"  # why a running server or agent could not start again
     SUBSCRIPTION = "subscription"
 
 
 NOT_REPEATED = (Subject.JOB, Subject.METHOD, Subject.SCRIPT)
 """The agent may never run such work again, so a reload ends its failures."""
+OPTIONAL_TASKS = frozenset({"analyze", "DCS watch", "etcd leader", "end of refusal", "removed members", "last backup"})
+"""These tasks only speed up, tidy up or inform. The cluster serves, fails over and keeps its data without them."""
 
 
 class Quote(NamedTuple):

@@ -120,6 +120,10 @@ class NotBegun(ServerError):
     """What a clone or a rewind needs is not there, such as an answer of its source. The data is as it was."""
 
 
+class Postponed(ServerError):
+    """Work has given way to the server's other sessions, and must be tried again later. That is no failure."""
+
+
 class PeerError(PgctlError):
     """Another member's agent did not answer, or refused."""
 

@@ -228,6 +228,7 @@ CHECKS = (
           stored(scheduled.obstacles)),
     Check("job", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.JOB, recent=True)),
     Check("job", _WARNING, "The next method was used.", partial(failures.of_work, Subject.METHOD, recent=True)),
+    Check("task", _WARNING, "The cluster works without it.", partial(failures.of_work, Subject.OPTIONAL_TASK)),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Anyone who reaches the API can restart servers and delete data.",
           stored(cluster.open_apis)),

@@ -16,6 +16,7 @@ _PROBLEMS = {
     Subject.JOB: 'the job "{work}" has failed on {member}',
     Subject.METHOD: "{member} could not be cloned by the method {work}",
     Subject.TASK: 'the task "{work}" keeps failing on {member}',
+    Subject.OPTIONAL_TASK: 'the optional task "{work}" keeps failing on {member}',
     Subject.FILES: "the {work} of {member} could not start again with its present files",
     Subject.SUBSCRIPTION: "the subscription {work} keeps failing on {member}",
 }
@@ -27,6 +28,8 @@ def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
             continue  # the finding about its server quotes the cause
         for quote in reading.failures(answer.name, subject):
+            if subject is Subject.TASK and quote.work in quotes.OPTIONAL_TASKS:
+                continue  # an earlier release reports this also if the work is only postponed
             if quote.work and recent in (None, reading.now.timestamp() - quote.last < RECENT):
                 problem = _PROBLEMS[subject].format(work=quote.work, member=answer.name)
                 fact = Fact(problem, "its agent reports this", _fix(reading, answer.name, quote), answer.name)

@@ -11,7 +11,7 @@ from pgctl.postgresql import run
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.operations.analyze import Analysis
 from pgctl.postgresql.sql import connection, queries
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import Postponed, ServerError
 from tests.contract.pg_fixtures import member, soon
 from tests.contract.services import PATIENCE, wait_for
 
@@ -85,7 +85,7 @@ def test_tables_are_analyzed_once_for_each_promotion_and_a_locked_one_later(alph
 
     with session(alpha) as other:
         other.rows("BEGIN; LOCK public.locked", None, soon())
-        with pytest.raises(ServerError, match=r"public\.locked: .*lock timeout"):
+        with pytest.raises(Postponed, match=r"public\.locked: .*lock timeout"):
             Analysis(2).proceed(instance)
         other.rows("ROLLBACK", None, soon())
     expect(('100% "odd', 1))
@@ -107,7 +107,7 @@ def test_tables_are_analyzed_once_for_each_promotion_and_a_locked_one_later(alph
 def test_analyze_leaves_the_last_connections_to_others(alpha):
     alpha.sql("ALTER SYSTEM SET superuser_reserved_connections = 48")
     alpha.server.restart(alpha.primary_conf(), deadline=soon())
-    with pytest.raises(ServerError, match="max_connections"):
+    with pytest.raises(Postponed, match="max_connections"):
         Analysis(2).proceed(alpha.server.configured())
 
 
@@ -137,7 +137,7 @@ def test_a_long_analyze_gives_way(alpha):
                 activity = queries._ACTIVITY.replace("'10 s'", "'0 s' AND pid <> pg_backend_pid()")
                 assert not alpha.sql(activity), "a preferred leader does not wait for it"
                 disturb()
-                with pytest.raises(ServerError, match=message):
+                with pytest.raises(ServerError if stop.is_set() else Postponed, match=message):
                     work.result(PATIENCE)
             finally:
                 stop.set()

@@ -308,6 +308,7 @@ def _task(state: TaskState, now: Instant) -> dict[str, object]:
         "took_s": last and round(last.ended_at - last.began_at, 3),
         "failures": last.failures if last else 0,
         "error": str(last.error) if last and last.error else None,
+        "postponed": last and last.postponed,
     }
 
 

@@ -1,7 +1,8 @@
 """Runs the agent's work beside the loop as named tasks, and keeps the last result of each.
 
 A task has a thread only while it runs, so one that hangs delays no other, and one that is not needed costs nothing. No task
-runs twice at the same time. A task fails by raising PgctlError, and one that keeps failing is a finding.
+runs twice at the same time. A task fails by raising PgctlError, and one that keeps failing is a finding. That is only
+advice if the task is in `OPTIONAL_TASKS`. A task that raises Postponed has not failed.
 """
 
 import logging
@@ -13,10 +14,10 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model.quotes import Subject
+from pgctl.model.quotes import OPTIONAL_TASKS, Subject
 from pgctl.postgresql.failures import PASSING, Failures
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import PgctlError, Postponed
 from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Backoff, Instant, Seconds
 
@@ -44,9 +45,14 @@ class Task(NamedTuple):
     delay: float = 0.0
     """Seconds from a change of the condition to that run."""
     backoff: Backoff | None = None
-    """It takes the place of `every` after a failure."""
+    """It takes the place of `every` after a failure or a postponement."""
     covered_by: tuple[str, ...] = ()
     """The checks whose findings explain a failure of this task, which then gets no finding of its own."""
+
+    @property
+    def subject(self) -> Subject:
+        """Returns the subject under which its failures are published."""
+        return Subject.OPTIONAL_TASK if self.name in OPTIONAL_TASKS else Subject.TASK
 
 
 class TaskResult(NamedTuple):
@@ -56,6 +62,8 @@ class TaskResult(NamedTuple):
     ended_at: Instant
     error: PgctlError | None = None
     failures: int = 0
+    postponed: str | None = None
+    """Why the last run has left work for later."""
 
 
 @dataclass(slots=True)
@@ -67,6 +75,8 @@ class TaskState:
     due_at: float = NEVER
     running_since: Instant | None = None
     last: TaskResult | None = None
+    unfinished_runs: int = 0
+    """The runs in a row that have failed or were postponed."""
 
 
 class Tasks:
@@ -165,9 +175,14 @@ class Tasks:
         try:
             pause = task.work()
             self._note_success(state, began)
+            state.unfinished_runs = 0
         except Exception as error:  # noqa: BLE001 - it is the task's result
-            failures = self._note_failure(state, began, error)
-            pause = task.backoff.after(failures) if task.backoff else None
+            if isinstance(error, Postponed):
+                self._note_postponement(state, began, error)
+            else:
+                self._note_failure(state, began, error)
+            state.unfinished_runs += 1
+            pause = task.backoff.after(state.unfinished_runs) if task.backoff else None
         if pause is None:
             pause = task.every
         with self._lock:
@@ -177,11 +192,18 @@ class Tasks:
     def _note_success(self, state: TaskState, began: Instant) -> None:
         if state.last is not None and state.last.error is not None:
             log.info('the task "%s" no longer fails', state.task.name)
-            self.failures.clear(Subject.TASK, state.task.name)
+            self.failures.clear(state.task.subject, state.task.name)
         state.last = TaskResult(began, self._clock.now())
 
-    def _note_failure(self, state: TaskState, began: Instant, raised: Exception) -> int:
-        """Keeps the error, and logs it unless the last run had the same. Returns the number of failures in a row."""
+    def _note_postponement(self, state: TaskState, began: Instant, raised: Postponed) -> None:
+        reason = self.failures.clean(str(raised))
+        if state.last is None or state.last.postponed != reason:
+            log.info('the task "%s" is postponed: %s', state.task.name, reason)
+        self.failures.clear(state.task.subject, state.task.name)
+        state.last = TaskResult(began, self._clock.now(), postponed=reason)
+
+    def _note_failure(self, state: TaskState, began: Instant, raised: Exception) -> None:
+        """Keeps the error, and logs it unless the last run had the same."""
         now = self._clock.now()
         last = state.last or TaskResult(began, now)
         if isinstance(raised, PgctlError):
@@ -194,17 +216,16 @@ class Tasks:
                 log.error('an unexpected error ended the task "%s"', state.task.name, exc_info=raised)
         state.last = TaskResult(began, now, error, last.failures + 1)
         self._report(state, error)
-        return last.failures + 1
 
     def _report(self, state: TaskState, error: PgctlError) -> None:
         task = state.task
         if not self._is_cluster_whole():
-            self.failures.clear(Subject.TASK, task.name)
+            self.failures.clear(task.subject, task.name)
             return
         # Unless the task is repeated, no later run may come to end its failure.
         stands_for = NEVER if state.circumstances else PASSING
         self.failures.note(
-            Subject.TASK, task.name, error, tolerated=PASSING, stands_for=stands_for, covered_by=task.covered_by
+            task.subject, task.name, error, tolerated=PASSING, stands_for=stands_for, covered_by=task.covered_by
         )
 
     # --- with the lock held -------------------------------------------------------------------------------------------

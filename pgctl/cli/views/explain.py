@@ -111,11 +111,12 @@ def _tasks(explanation: Explanation) -> list[str]:
     tasks = json_values.rows(explanation.get("tasks"))
     lines = ["  Tasks:"] if tasks else []
     for task in tasks:
-        outcome = "failed" if task.get("error") else "ran"
+        outcome = "failed" if task.get("error") else "postponed" if task.get("postponed") else "ran"
         phrases = {"running_s": "running for {}", "ended_ago_s": f"{outcome} {{}} ago", "next_s": "next in {}"}
         times = [phrase.format(duration(task, key)) for key, phrase in phrases.items() if duration(task, key)]
-        error = f": {task['error']}" if task.get("error") else ""
-        lines.append(f"    {text(task, 'name'):<18} {', '.join(times) or 'not needed'}{error}")
+        reason = task.get("error") or task.get("postponed")
+        why = f": {reason}" if reason else ""
+        lines.append(f"    {text(task, 'name'):<18} {', '.join(times) or 'not needed'}{why}")
     return lines
 
 

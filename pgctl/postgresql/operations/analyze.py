@@ -9,12 +9,13 @@ behind that session. So a second session watches it, and cancels it.
 """
 
 import logging
+from collections.abc import Mapping
 from contextlib import suppress
 
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, inspection
 from pgctl.postgresql.sql.connection import Connection, QueryFailed
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import Postponed, ServerError
 from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
@@ -24,8 +25,10 @@ _TABLE_WITHIN = 6 * 3600.0
 """The sample does not grow with the table. With the highest statistics target it takes one to three hours."""
 _WATCH_EVERY = Seconds(0.25)
 _LONGEST_REST = 0.25
-_TRANSIENT = ("55P03", "57", "53", "40", "08")
-"""SQLSTATEs and their classes: a lock timeout, a cancellation, a lack of resources, a deadlock, a lost connection."""
+_GAVE_WAY = ("55P03", "57014", "40")
+"""SQLSTATEs and their classes: a lock timeout, a cancellation, a deadlock."""
+_TRANSIENT = (*_GAVE_WAY, "57", "53", "08")
+"""The others are a shutdown, a lack of resources, and a lost connection."""
 
 _AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setting('track_counts')::bool"
 _HAS_FREE_CONNECTIONS = """
@@ -64,28 +67,28 @@ class Analysis:
         self._finished_databases: set[str] = set()
 
     def proceed(self, instance: Instance) -> None:
-        """Does all that can be done now, until `instance.cancelled`. Raises ServerError if something is left."""
-        problems = []
+        """Does all that can be done now, until `instance.cancelled`. If work is left, raises Postponed or ServerError."""
+        problems: dict[str, ServerError] = {}
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN)) as watcher:
             if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_ANSWER_WITHIN))[0]:
                 return
             databases = inspection.databases(watcher, instance.after(_ANSWER_WITHIN))
             for database in (each for each in databases if each not in self._finished_databases):
                 if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_ANSWER_WITHIN))[0]:
-                    raise ServerError("nearly all of max_connections are in use")
+                    raise Postponed("nearly all of max_connections are in use")
                 try:
                     self._analyze_database(instance, watcher, database)
                     self._finished_databases.add(database)
                 except ServerError as error:
                     if instance.cancelled() or watcher.closed:
                         raise
-                    problems.append(f'in the database "{database}": {error}')
+                    problems[f'in the database "{database}"'] = error
                 instance.clock.sleep(Seconds(_LONGEST_REST))
         if problems:
-            raise ServerError(problems[0])
+            raise _worst(problems)
 
     def _analyze_database(self, instance: Instance, watcher: Connection, database: str) -> None:
-        postponed = []
+        problems: dict[str, ServerError] = {}
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN), database=database) as conn:
             session = _WatchedSession(instance, conn, watcher)
             for (table,) in session.run(_TABLES, [self._history_file]):
@@ -94,11 +97,22 @@ class Analysis:
                     self.analyzed += 1
                 except QueryFailed as error:
                     if error.sqlstate.startswith(_TRANSIENT):
-                        postponed.append(f"{table}: {error}")
+                        problems[table] = error
                     else:  # the message may quote a row
                         log.warning('could not analyze %s in "%s"  sqlstate=%s', table, database, error.sqlstate)
-        if postponed:
-            raise ServerError(postponed[0])
+        if problems:
+            raise _worst(problems)
+
+
+def _worst(problems: Mapping[str, ServerError]) -> ServerError:
+    """Returns the first failure with its place, or Postponed if the work has only given way to other sessions."""
+    place = min(problems, key=lambda place: _gave_way(problems[place]))
+    kind = Postponed if _gave_way(problems[place]) else ServerError
+    return kind(f"{place}: {problems[place]}")
+
+
+def _gave_way(error: ServerError) -> bool:
+    return isinstance(error, Postponed) or (isinstance(error, QueryFailed) and error.sqlstate.startswith(_GAVE_WAY))
 
 
 class _WatchedSession:
@@ -138,7 +152,7 @@ class _WatchedSession:
         deadline = instance.after(_ANSWER_WITHIN)
         blocks_table, blocks_database = self._watcher.row(_IN_THE_WAY, [self._pid, self._database_oid], deadline)
         if blocks_database:
-            raise ServerError("another session needs the database for itself")
+            raise Postponed("another session needs the database for itself")
         if blocks_table:
             self._cancel()
 

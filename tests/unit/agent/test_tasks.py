@@ -1,13 +1,17 @@
 """When a task runs, what is kept of its result, and what `explain` shows of that."""
 
+import re
 import threading
 from dataclasses import replace
+from pathlib import Path
 
+import pgctl
 from pgctl.agent.api import status
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.cli.views import explain
+from pgctl.model.quotes import OPTIONAL_TASKS
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import Postponed, ServerError
 from pgctl.primitives.units import Backoff, show_duration
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, SteppedTasks, eventually, no_thread
@@ -131,3 +135,17 @@ def test_failures_do_not_count_while_a_member_is_missing():
     tasks.start([Task("sweep", tasks._work, 10)], is_cluster_whole=lambda: len(tasks.runs) > 10)
     tasks.see(True, 150)
     assert len(tasks.runs) == 15 and not tasks.failures.standing()
+
+
+def test_postponed_work_has_not_failed_and_is_tried_until_it_is_done():
+    tasks = Timed(*[Postponed("the table is locked")] * 5, backoff=Backoff(10, 40))
+    tasks.see(True, 120)
+    assert not tasks.failures.standing()
+    assert tasks.explained().startswith("sweep postponed") and tasks.explained().endswith(": the table is locked")
+    tasks.see(True, 200)
+    assert tasks.runs == [0, 10, 30, 70, 110, 150] and "postponed" not in tasks.explained()
+
+
+def test_each_optional_task_exists():
+    sources = "".join(path.read_text("utf-8") for path in Path(pgctl.__file__).parent.glob("**/agent/**/*.py"))
+    assert OPTIONAL_TASKS.issubset(re.findall(r'\bTask\(\s*"([^"]+)"', sources))
