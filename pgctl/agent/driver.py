@@ -62,6 +62,7 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Rebuild, Stop
 from pgctl.ha.types.view import Lease, ShowView
 from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.quotes import Subject
 from pgctl.model.server import Phase, ServerState
@@ -377,7 +378,8 @@ class Driver:
         """Returns the status of each member in the request. One whose host answers no probe is not asked."""
         budget = self._member_budget()
         path = schema.DETAILED if request.current else None
-        members_to_ask = tuple((name, url) for name, url in request.members if name not in request.silent)
+        scope = self._services.store.scope
+        members_to_ask = tuple(Member.at(scope, name, url) for name, url in request.members if name not in request.silent)
         client = self._services.client
         answers = iter(
             client.status(members_to_ask, budget=budget, optional=request.optional, grace=request.grace, path=path)

@@ -126,7 +126,7 @@ class Inspector:
         if last == (leader.name, own) and now - at < good_for and not self._hazard and not requested:
             return ""
         path = schema.with_trials(_WITHIN / 2) if requested else schema.DETAILED_FOR_POLLS
-        (answer,) = services.client.status([(leader.name, leader.api_url)], budget=_WITHIN, path=path)
+        (answer,) = services.client.status([leader], budget=_WITHIN, path=path)
         if not answer.reachable:
             return self._hazard
         self._compared = (leader.name, own), now

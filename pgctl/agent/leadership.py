@@ -27,6 +27,7 @@ from pgctl.ha.types.view import Lease
 from pgctl.model import failsafe
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Leader
+from pgctl.model.member import Member
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Seconds
@@ -193,7 +194,8 @@ def end_isolated(services: Services, settings: Settings) -> None:
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
     """Asks all members in parallel to promise not to take over. Only status 200 with the body `Accepted` is a promise."""
     sent_at = services.clock.now()
-    calls = [ApiCall.of(name, url, operations.PROMISE, failsafe.write(request.ping)) for name, url in request.members]
+    members = (Member.at(services.store.scope, name, url) for name, url in request.members)
+    calls = [ApiCall.of(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
     accepted = []
     refused = []
     for result in services.client.call_all(calls, budget=budget):

@@ -124,8 +124,7 @@ class Notifier:
         member = view.cluster.member(name) if view.cluster is not None and name else None
         if member is None or not member.api_url or name in view.silent:
             return None
-        urls = [(member.name, member.api_url)]
-        return self._services.client.status(urls, budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
+        return self._services.client.status([member], budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
     def _read(self, members: Members) -> Reading:
         published, clock = self._services.published_state, self._services.clock

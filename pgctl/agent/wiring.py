@@ -124,7 +124,7 @@ class Agent:
         member = cluster.member_of_pair(name) if cluster is not None else None
         if member is None or not member.api_url:
             return PeerStatus(name, False, problem="it has no key in the DCS")
-        return self.services.client.status([(name, member.api_url)], budget=Seconds(2.0), path=schema.DETAILED)[0]
+        return self.services.client.status([member], budget=Seconds(2.0), path=schema.DETAILED)[0]
 
     def _extend_stop_timeout(self) -> None:
         """Keeps systemd from killing an agent whose last job makes progress."""
@@ -345,7 +345,7 @@ class Agent:
         if member is None or not member.api_url:
             return
         try:
-            self.services.client.get(member.api_url, schema.LIVENESS, budget=_NAME_CHECK)
+            self.services.client.get(member, schema.STATUS, budget=_NAME_CHECK)
         except (OutcomeUnknown, PeerError):
             return
         raise ConfigError(

@@ -1,7 +1,7 @@
 """The DCS as the holder of an access file has it: read through any agent, and never written."""
 
 import queue
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NoReturn
@@ -48,11 +48,12 @@ class RelayedStore(Store):
         for left in retry.attempts(budget, self._clock):
             for answer in self._ask(Seconds(min(left, _ROUND))):
                 url = answer.call.api_url
-                if (reading := _reading_in(answer)) is not None:
+                if answer.response is not None and (reading := relay.read(answer.response.text)) is not None:
                     self._agents = [url, *(other for other in self._agents if other != url)]
                     return reading
                 if answer.response is not None or url not in failures:  # a last short attempt only times out
                     failures[url] = answer
+            _check_not_refused(failures.values())
             if all(answer.access_problem for answer in failures.values()):
                 break
         raise _error_for(tuple(failures.values()))
@@ -117,14 +118,12 @@ def _read_only() -> RequestRefused:
     return RequestRefused("an access file cannot write to the DCS", hint="Run this command on a member.")
 
 
-def _reading_in(answer: CallResult) -> RelayedReading | None:
-    """Returns the reading in an answer, if any. Raises ConfigError if the file is refused, as every agent would."""
-    if answer.response is None:
-        return None
-    text = answer.response.text
-    if api_answers.recognize(text) is ApiAnswer.FILE_REFUSED:
-        raise ConfigError(str(ApiAnswer.FILE_REFUSED), detail=api_answers.reason(text), hint=_NEW_FILE)
-    return relay.read(text)
+def _check_not_refused(answers: Iterable[CallResult]) -> None:
+    """Raises ConfigError if an agent refuses the file. All are asked first, as that host may serve another cluster now."""
+    for answer in answers:
+        text = answer.response.text if answer.response is not None else ""
+        if api_answers.recognize(text) is ApiAnswer.FILE_REFUSED:
+            raise ConfigError(str(ApiAnswer.FILE_REFUSED), detail=api_answers.reason(text), hint=_NEW_FILE)
 
 
 def problem_of(answer: CallResult) -> str:

@@ -21,6 +21,7 @@ from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
+from pgctl.model.identity import ClusterId
 from pgctl.model.join_tokens import JoinToken
 from pgctl.model.member import Member
 from pgctl.model.settings import Settings
@@ -44,7 +45,7 @@ class ClusterStore:
 
     def __init__(self, store: Store, scope: str, settings: Settings | None = None) -> None:
         self._store = store
-        self._scope = scope
+        self.scope = scope
         self._settings = settings
         self._last_parsed: tuple[object, Cluster] | None = None
         """What was read last, and the cluster in it. The keys of an idle cluster do not change."""
@@ -79,7 +80,7 @@ class ClusterStore:
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
-        cluster = build_cluster(self._scope, snapshot, self._settings, config, journal=journal)
+        cluster = build_cluster(self.scope, snapshot, self._settings, config, journal=journal)
         return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
@@ -255,11 +256,12 @@ def build_cluster(
         return reader(items[key].value) if key in items else absent
 
     named = ((keys.member_name(key), item.value) for key, item in sorted(items.items()))
+    members = (cluster_documents.read_member(name, value) for name, value in named if name is not None)
     older = read(keys.OPTIME, cluster_documents.read_optime, Status())  # written by Patroni before 2.1.0
     return Cluster(
         scope,
         leader=_leader(items.get(keys.LEADER)),
-        members=tuple(cluster_documents.read_member(name, value) for name, value in named if name is not None),
+        members=tuple(member._replace(cluster=ClusterId(scope)) for member in members),
         initialize=read(keys.INITIALIZE, cluster_documents.read_initialize, None),
         settings=settings,
         config=config,

@@ -80,11 +80,15 @@ class Cluster(NamedTuple):
 
     def member_of_pair(self, name: str) -> Member | None:
         """Returns that member of this cluster or of its partner. Of the partner's only the addresses are known."""
-        address = self.settings.pair.members.get(name) if self.settings.pair else None
-        of_partner = (
-            None if address is None else Member(MemberName(name), api_url=address.api_url, conn_url=address.conn_url)
-        )
-        return self.member(name) or of_partner
+        return next((member for member in (*self.members, *self.partner_members) if member.name == name), None)
+
+    @property
+    def partner_members(self) -> tuple[Member, ...]:
+        """These are the members of the cluster at the other site, of which only names and addresses are known."""
+        pair = self.settings.pair
+        if pair is None:
+            return ()
+        return tuple(Member.at(pair.partner, name, at.api_url, at.conn_url) for name, at in pair.members.items())
 
     @property
     def leader_name(self) -> MemberName | None:

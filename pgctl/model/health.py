@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pgctl.model import lsn as lsns
 from pgctl.model import states
 from pgctl.model.cluster import Cluster
+from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
 from pgctl.primitives.units import show_bytes, show_duration
 
@@ -126,19 +127,13 @@ def _with_problems(problem: str, member: Member) -> str:
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
     """All members, also the `silent` ones, of which only the name and perhaps the API URL are known."""
-    unseen = (Member(MemberName(name), api_url=url or None, state=SILENT) for name, url in silent(cluster).items())
+    identifier = None if cluster.upgrade.open else cluster.known_identifier
+    expected = ClusterId(cluster.scope, identifier or "")
+    unseen = (
+        Member(MemberName(name), api_url=url or None, state=SILENT, cluster=expected)
+        for name, url in silent(cluster).items()
+    )
     return (*cluster.members, *unseen)
-
-
-def of_partner(cluster: Cluster) -> tuple[Member, ...]:
-    """Returns the members of the cluster at the other site, of which only names and addresses are known."""
-    members = {} if cluster.settings.pair is None else cluster.settings.pair.members
-    return tuple(Member(MemberName(name), at.conn_url or None, at.api_url or None) for name, at in members.items())
-
-
-def at_either_site(cluster: Cluster, name: str) -> Member | None:
-    """Returns the member of that name in this cluster, or else in its partner."""
-    return cluster.member(name) or next((member for member in of_partner(cluster) if member.name == name), None)
 
 
 def _own_problems(member: Member) -> list[str]:

@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import NamedTuple, NewType
 
 from pgctl.model.events import Event
+from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
 from pgctl.model.upgrade import UpgradeProgress
 
@@ -214,6 +215,13 @@ class Member(NamedTuple):
     """While `fast_failover` is set: the kind of its DCS. Only an agent that knows fast failover says so."""
     site: str | None = None
     """The member is in this rack, room or availability zone."""
+    cluster: ClusterId = ClusterId()
+    """The agent at `api_url` must belong to this cluster. It is not stored, but follows from where the address was read."""
+
+    @classmethod
+    def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
+        """Returns a member of the cluster `scope` of which only the addresses are known."""
+        return cls(MemberName(name), conn_url or None, api_url or None, cluster=ClusterId(scope))
 
 
 @lru_cache(maxsize=1024)  # a cycle asks for each member's several times

@@ -99,6 +99,8 @@ class PeerStatus:
     access_problem: AccessProblem | None = None
     unserved: bool = False
     """Its host is up, and no agent listens there."""
+    other_agent: bool = False
+    """The agent of another member or cluster has its address."""
     body: Mapping[str, object] = field(default_factory=nothing)
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from pgctl.model import hazards, health, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.hazards import Hazard
+from pgctl.model.member import Member
 from pgctl.model.partner import Lag, Link, Report
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
@@ -122,10 +123,16 @@ def _as_status(report: Report) -> PeerStatus:
     return PeerStatus(report.member, True, hazard=report.hazard, body={"pgctl": report.findings})
 
 
-def leader_urls(link: Link) -> list[tuple[str, str]]:
-    """Returns the name and the API of the member that speaks for each cluster."""
+def author(report: Report) -> Member:
+    """Returns the member that has made that report."""
+    address = report.members.get(report.member)
+    return Member.at(report.cluster, report.member, address.api_url if address else None)
+
+
+def leaders(link: Link) -> list[Member]:
+    """Returns the member that speaks for each cluster."""
     reports = filter(None, (link.own, link.partner))
-    return [(report.member, report.members[report.member].api_url) for report in reports if report.member in report.members]
+    return [author(report) for report in reports if report.member in report.members]
 
 
 def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:

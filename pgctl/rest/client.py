@@ -6,6 +6,9 @@ dropped.
 
 A call has a new connection, so that its failure says whether it was sent. Only polls, which change nothing and come every
 few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
+
+An answer counts, and a request is sent, only if the agent at the address is the member that was meant (`model.identity`).
+Patroni says who it is only in its status, so every other call to a member asks for that first.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -14,8 +17,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses, api_answers, inspection
+from pgctl.model import addresses, api_answers, identity, inspection
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.values import json_values
@@ -29,6 +33,9 @@ from pgctl.rest import certificates, schema
 from pgctl.rest.operation import A, Operation, Q
 
 _ANSWER_LIMIT = 16 * 1024**2
+_IDENTIFIED_WITHIN = 10.0
+_SHARE_TO_IDENTIFY = 0.9
+"""An agent has this share of a call's time to say who it is, so that the caller still learns that nothing was sent."""
 _CERTIFICATE_HAS_EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
@@ -47,10 +54,22 @@ class ApiCall:
     requester: str = ""
     """The user who asks, in place of the client's own name."""
     is_poll: bool = False
+    cluster: ClusterId = ClusterId()
+    """The agent must be the member `name` of this cluster. It is empty for an address that stands for no member."""
 
     @classmethod
-    def of(cls, name: str, api_url: str | None, operation: Operation[Q, Any], request: Q) -> "ApiCall":
-        return cls(name, api_url or "", operation.method, operation.path, operation.write_request(request))
+    def to(cls, member: Member, method: str, path: str | None, body: Mapping[str, object] | None = None) -> "ApiCall":
+        """Returns a call that only that member may answer."""
+        is_poll = path == schema.DETAILED_FOR_POLLS
+        return cls(member.name, member.api_url or "", method, path, body, is_poll=is_poll, cluster=member.cluster)
+
+    @classmethod
+    def of(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
+        return cls.to(member, operation.method, operation.path, operation.write_request(request))
+
+    @property
+    def asks_for_status(self) -> bool:
+        return self.method == "GET" and (self.path or schema.STATUS).partition("?")[0] == schema.STATUS
 
     @property
     def url(self) -> str:
@@ -62,7 +81,7 @@ class CallResult:
     """A response, or the `problem` that prevented one.
 
     `unknown`: the call may have been carried out. `refused`: the member does not accept our certificate. `unserved`: its
-    host refuses the connection.
+    host refuses the connection. `other_agent`: another agent has its address.
     """
 
     call: ApiCall
@@ -72,6 +91,7 @@ class CallResult:
     refused: bool = False
     unserved: bool = False
     access_problem: AccessProblem | None = None
+    other_agent: bool = False
 
     @property
     def document(self) -> Mapping[str, object]:
@@ -157,33 +177,33 @@ class MemberClient:
 
     def ask(self, member: Member, operation: Operation[Q, A], request: Q, *, budget: Seconds, otherwise: str) -> A:
         """Returns the member's answer. Raises as `call` does, and PeerError with the message `otherwise` for a refusal."""
-        response = self.call(ApiCall.of(member.name, member.api_url, operation, request), budget=budget)
+        response = self.call(ApiCall.of(member, operation, request), budget=budget)
         answer = operation.read_answer(response.text) if response.status == 200 else None
         if answer is None:
             failure = failure_in(response)
             raise PeerError(otherwise, detail=str(failure), hint=failure.hint)
         return answer
 
-    def get(self, api_url: str, path: str, *, budget: Seconds, name: str = "") -> Response:
-        return self.call(ApiCall(name or api_url, api_url, "GET", path), budget=budget)
+    def get(self, member: Member, path: str, *, budget: Seconds) -> Response:
+        return self.call(ApiCall.to(member, "GET", path), budget=budget)
 
     def status(
         self,
-        members: Sequence[tuple[str, str]],
+        members: Sequence[Member],
         *,
         budget: Seconds,
         optional: frozenset[str] = frozenset(),
         grace: float = 0.0,
         path: str | None = None,
     ) -> tuple[PeerStatus, ...]:
-        """Status of (name, api_url) pairs, in their order.
+        """Returns the status of each member, in their order.
 
         Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable.
         """
-        calls = [ApiCall(name, api_url, "GET", path, is_poll=path == schema.DETAILED_FOR_POLLS) for name, api_url in members]
+        calls = [ApiCall.to(member, "GET", path) for member in members]
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
 
-    def after_trials(self, members: Sequence[tuple[str, str]], *, budget: Seconds, longest: float) -> tuple[PeerStatus, ...]:
+    def after_trials(self, members: Sequence[Member], *, budget: Seconds, longest: float) -> tuple[PeerStatus, ...]:
         """Has the members repeat their trials, and returns the status of each after them. `budget` is for one request.
 
         A member is asked again while its trials make progress, until `longest` seconds have passed.
@@ -191,9 +211,9 @@ class MemberClient:
         deadline = self._clock.now() + longest
         answers: dict[str, PeerStatus] = {}
         left: dict[str, int] = {}
-        awaited = dict(members)
+        awaited = {str(member.name): member for member in members}
         while awaited and (not answers or self._clock.now() < deadline):
-            for answer in self.status(list(awaited.items()), budget=budget, path=schema.with_trials(budget * 2 / 3)):
+            for answer in self.status(list(awaited.values()), budget=budget, path=schema.with_trials(budget * 2 / 3)):
                 answers[answer.name] = answer
                 findings = inspection.of(answer)
                 if not findings.trials_under_way or findings.trials_left == left.get(answer.name):
@@ -229,6 +249,17 @@ class MemberClient:
         self._http_for_polls.close()
 
     def _answer(self, call: ApiCall, deadline: Instant) -> CallResult:
+        """Makes the call if the agent is the member that was meant. Any other agent counts as no answer."""
+        if call.cluster.scope and not call.asks_for_status:
+            now = self._clock.now()
+            identified_by = Instant(now + min(_IDENTIFIED_WITHIN, _SHARE_TO_IDENTIFY * (deadline - now)))
+            status = self._answer(replace(call, method="GET", path=None, body=None, is_poll=True), identified_by)
+            if status.response is None or _denied(status.response):
+                return replace(status, call=call)
+        answer = self._answer_with_login(call, deadline)
+        return _identified(answer) if call.asks_for_status else answer
+
+    def _answer_with_login(self, call: ApiCall, deadline: Instant) -> CallResult:
         """Calls with the password. If that is refused, the call had no effect, and the previous password is tried."""
         first, *others = self._logins
         answer = self._answer_to(call, deadline, first)
@@ -305,6 +336,20 @@ def _not_verified(error: NotSent) -> AccessProblem | None:
     return AccessProblem.EXPIRED_CERTIFICATE if code == _CERTIFICATE_HAS_EXPIRED else AccessProblem.AGENT_CERTIFICATE
 
 
+def _identified(answer: CallResult) -> CallResult:
+    """Returns the answer to a status request, without its response if that is not known to be the member's."""
+    call = answer.call
+    if answer.response is None or _denied(answer.response):
+        return answer
+    document = answer.document
+    mismatch = identity.mismatch(call.name, call.cluster, document)
+    if mismatch is None:
+        return answer
+    if not document:
+        return CallResult(call, problem=_status(answer).problem)
+    return CallResult(call, problem=f"the agent at {urlsplit(call.url).netloc} {mismatch}", other_agent=True)
+
+
 def _denied(response: Response) -> AccessProblem | None:
     if response.status not in (401, 403):
         return None
@@ -342,7 +387,7 @@ def _status(answer: CallResult) -> PeerStatus:
     name = answer.call.name
     if answer.response is None:
         failed = PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
-        return replace(failed, access_problem=answer.access_problem)
+        return replace(failed, access_problem=answer.access_problem, other_agent=answer.other_agent)
     status = schema.read_status(name, answer.response.text, answer.response.headers.get("date", ""))
     if status.body or answer.response.status < 400:
         return status

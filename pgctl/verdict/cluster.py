@@ -112,6 +112,8 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
     member = cluster.member(name)
     answer = reading.by_name.get(name)
+    if answer is not None and answer.other_agent:
+        return answer.problem
     logged = quotes.of_last_attempt(quotes.of(answer, Subject.SERVER, Subject.CRASH))
     if (failure := _failure(cluster, reading, name)) is not None:
         # If the log has the same message, it also has the server's detail and hint.
@@ -159,6 +161,9 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     if (failure := _failure(cluster, reading, name)) is not None and failure.hint:
         return failure.hint
     if member is None:
+        if name in reading.by_name and reading.by_name[name].other_agent:
+            forget = reading.command("forget", name)
+            return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
         if name in reading.by_name and reading.by_name[name].body:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"

@@ -54,6 +54,8 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     """Returns the fix for an agent that does not answer with its member's state."""
     if answer.access_problem is not None:
         return _ACCESS_FIXES[answer.access_problem]
+    if answer.other_agent:
+        return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
     return agent_advice.find_cause(reading.known, answer.name)
 
 

@@ -16,6 +16,7 @@ from pgctl.agent.api.server import RestServer
 from pgctl.config import build, sample
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
+from pgctl.model.member import Member
 from pgctl.model.values import merge
 from pgctl.primitives.errors import PeerError
 from pgctl.primitives.units import Seconds
@@ -73,14 +74,16 @@ def url(configuration: Configuration) -> Iterator[str]:
 
 def test_members_know_each_other_by_what_the_page_makes(configuration: Configuration, url: str) -> None:
     member = MemberClient.of_member(configuration.ctl)
-    assert member.get(url, "/patroni", budget=BUDGET).status == 200
+    assert member.get(Member("a", api_url=url), "/patroni", budget=BUDGET).status == 200
     assert member.call(ApiCall("a", url, "POST", "/citus", {"a": 1}), budget=BUDGET).status == 200
 
 
 def test_a_stranger_learns_whether_a_server_is_healthy_and_nothing_else(configuration: Configuration, url: str) -> None:
     stranger = MemberClient.of_member(configuration.ctl._replace(username="", password="", certfile="", keyfile=""))
-    assert stranger.get(url, "/patroni", budget=BUDGET).status == 401
-    assert stranger.get(url, "/health", budget=BUDGET).text == ""
+    assert stranger.get(Member("a", api_url=url), "/patroni", budget=BUDGET).status == 401
+    assert stranger.get(Member("a", api_url=url), "/health", budget=BUDGET).text == ""
     assert stranger.call(ApiCall("a", url, "POST", "/citus", {"a": 1}), budget=BUDGET).status == 403
     with pytest.raises(PeerError, match="certificate not accepted"):
-        MemberClient.of_member(configuration.ctl._replace(cacert="", verify="ca")).get(url, "/health", budget=BUDGET)
+        MemberClient.of_member(configuration.ctl._replace(cacert="", verify="ca")).get(
+            Member("a", api_url=url), "/health", budget=BUDGET
+        )

@@ -280,8 +280,8 @@ class RequestHandler:
         if cluster is None or switchover.allow_hazard or switchover.scheduled_at:
             return
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
-        urls = [(str(each.name), each.api_url or "") for each in standbys if switchover.candidate in (None, each.name)]
-        for answer in self._services.client.after_trials(urls, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
+        candidates = [each for each in standbys if switchover.candidate in (None, each.name)]
+        for answer in self._services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
             if answer.reachable and not answer.tags.nofailover and (why := hazards.untried(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
 
@@ -306,7 +306,7 @@ class RequestHandler:
         body = json_values.mapping(json_values.load((request.body or b"").decode(errors="replace") or "{}"))
         if body is None:
             return Reply(400, "the body is not a JSON object")
-        call = ApiCall(name, member.api_url, request.method, request.endpoint, body, requester.description)
+        call = replace(ApiCall.to(member, request.method, request.endpoint, body), requester=requester.description)
         try:
             answer = self._services.client.call(call, budget=_HANDED_ON)
         except PgctlError as error:

@@ -64,8 +64,8 @@ class Members:
     def _ask(self, cluster: Cluster, me: str) -> Heard:
         began, last = self._clock.now(), self._heard
         others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
-        urls = [(name, member.api_url) for name, member in others.items() if member.api_url]
-        answers = self._client.status(urls, budget=_PATIENCE, path=self._path)
+        asked = [member for member in others.values() if member.api_url]
+        answers = self._client.status(asked, budget=_PATIENCE, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
         known = last if began - last.at < _WATCHED else NO_ANSWERS

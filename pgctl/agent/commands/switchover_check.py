@@ -25,11 +25,11 @@ def ask(
 
     Without a leader the candidate itself receives a failover request.
     """
-    others = [(each.name, each.api_url) for each in cluster.members if each.api_url and each.name != view.me]
+    others = [each for each in cluster.members if each.api_url and each.name != view.me]
     if request.candidate and not cluster.sync.quorum:
         # A leader's answer says whether it is one that makes the candidate synchronous.
         asked = (request.candidate, cluster.leader_name if sync_candidate.pending(cluster, request) else None)
-        others = [(name, url) for name, url in others if name in asked]
+        others = [each for each in others if each.name in asked]
     return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: candidates.own_status(view)}
 
 

@@ -167,8 +167,7 @@ class Examiner:
     def _try_others(self, view: View, others: list[Member]) -> None:
         """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""
         instance = self._services.server.configured()
-        urls = [(str(member.name), member.api_url or "") for member in others]
-        answers = self._services.client.status(urls, budget=_MEMBERS_WITHIN) if urls else ()
+        answers = self._services.client.status(others, budget=_MEMBERS_WITHIN) if others else ()
         running = (
             member
             for member, answer in zip(others, answers, strict=True)

@@ -43,15 +43,13 @@ def _warm(
         return
     timeout = Seconds(min(cluster.settings.prewarm_timeout, LONGEST))
     deadline = services.clock.now() + timeout
-    urls = {
-        member.name: member.api_url for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url
-    }
-    regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if urls else []
+    members = [member for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url]
+    regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if members else []
     left = Seconds(deadline - services.clock.now())
     if not regions or left <= 0:
         return
-    tell_step(f"waiting for {show_list(list(urls))} to read the hot pages; clients continue")
-    calls = [ApiCall.of(name, url, operations.PREWARM, Prewarm(left, regions)) for name, url in urls.items()]
+    tell_step(f"waiting for {show_list([member.name for member in members])} to read the hot pages; clients continue")
+    calls = [ApiCall.of(member, operations.PREWARM, Prewarm(left, regions)) for member in members]
     for call, pending in [(call, services.client.begin(call, budget=left)) for call in calls]:
         result = pending.answer(Seconds(0))
         while result is None and services.clock.now() < deadline:

@@ -13,6 +13,7 @@ from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 
 
@@ -64,7 +65,7 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")
     member = cluster.member(name)
-    (candidate,) = executor.client.status([(name, (member and member.api_url) or "")], budget=executor.budget(2.0))
+    (candidate,) = executor.client.status([member or Member.at(cluster.scope, name, None)], budget=executor.budget(2.0))
     if (why := unready(candidate, request.restored_to)) is not None:
         return Reply(409, why)
     written = executor.write_request(cluster, request)

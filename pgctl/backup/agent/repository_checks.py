@@ -14,7 +14,6 @@ from pgctl.backup.operations import OfRepository
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import health
 from pgctl.model.backup import Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import LastBackup
@@ -167,11 +166,9 @@ class Checks:
     def _ask_for_keys(self, view: ReadView) -> None:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
         others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
-        of_partner = [each for each in health.of_partner(view.cluster) if each.api_url]
+        of_partner = [each for each in view.cluster.partner_members if each.api_url]
         for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
-            call = ApiCall.of(
-                member.name, member.api_url, operations.SHARE_KEYS, OfRepository(self._handle.ordinal, view.me)
-            )
+            call = ApiCall.of(member, operations.SHARE_KEYS, OfRepository(self._handle.ordinal, view.me))
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return

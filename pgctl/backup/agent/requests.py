@@ -22,7 +22,6 @@ from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import ReadView, was_read
-from pgctl.model import health
 from pgctl.model.backup import RESTORE_TEST, Ordinal, RepositoryState
 from pgctl.model.values import json_values
 from pgctl.postgresql.config import own_file
@@ -98,7 +97,7 @@ def share_keys(services: SharedServices, command: Command[OfRepository]) -> Host
     ordinal, name = command.body
     _, view, state = _read_state(services, ordinal)
     own = pgbackrest.read_own(services.server.instance, ordinal)
-    member = health.at_either_site(view.cluster, name)
+    member = view.cluster.member_of_pair(name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
     failed = f"{name} did not take the keys"

@@ -32,10 +32,10 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
         slow = {answer.name for answer in reading.answers if inspection.of(answer).trials_under_way}
         if not trials or not slow:
             return reading
-        urls = [(str(member.name), member.api_url or "") for member in cluster.members if member.name in slow]
+        awaited = [member for member in cluster.members if member.name in slow]
         context.print_status("waiting for the members to try their databases")
         for answer in context.client.after_trials(
-            urls, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
+            awaited, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
         ):
             if left := inspection.of(answer).trials_left:  # old outcomes are no good news
                 context.warn(f"{answer.name} has yet to try {left} of its databases; `pgctl doctor` waits for them")
@@ -47,13 +47,13 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
 def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False) -> Reading:
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
-    api_urls = [(str(member.name), member.api_url or "") for member in health.with_silent(cluster)]
     budget = context.budget(within)
     answers = context.client.status(
-        api_urls, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
+        health.with_silent(cluster), budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )
     leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
-    hidden = leader is not None and bool(answered) and leader.name not in answered
+    replaced = {answer.name for answer in answers if answer.other_agent}
+    hidden = leader is not None and bool(answered) and leader.name not in answered | replaced
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
     votes = own_hosts.read_etcd_members(context)
     return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)

@@ -84,7 +84,7 @@ class MemberResult(NamedTuple):
 
 
 def get(member: Member, path: str) -> ApiCall:
-    return ApiCall(member.name, member.api_url or "", "GET", path)
+    return ApiCall.to(member, "GET", path)
 
 
 def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
@@ -101,9 +101,7 @@ def longest_restart(settings: Settings, start_timeout: float) -> float:
 
 def ask_status(context: CommandContext, members: Sequence[Member], path: str | None = None) -> tuple[PeerStatus, ...]:
     """Asks all these members for their status at once."""
-    return context.client.status(
-        [(member.name, member.api_url or "") for member in members], budget=context.budget(3.0), path=path
-    )
+    return context.client.status(members, budget=context.budget(3.0), path=path)
 
 
 def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = None) -> dict[str, PeerStatus]:
@@ -114,14 +112,14 @@ def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = No
 
 def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
     """Does what `ask_cluster` does, after each member has tried again what a change of primary needs."""
-    urls = [(str(member.name), member.api_url) for member in cluster.members if member.api_url]
-    return {status.name: status for status in try_members(context, urls)}
+    members = [member for member in cluster.members if member.api_url]
+    return {status.name: status for status in try_members(context, members)}
 
 
-def try_members(context: CommandContext, urls: Sequence[tuple[str, str]]) -> tuple[PeerStatus, ...]:
-    """Has the members with these names and APIs repeat their trials, and returns their answers."""
+def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
+    """Has these members repeat their trials, and returns their answers."""
     context.print_status("waiting for the members to try their databases")
-    return context.client.after_trials(urls, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
+    return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
 def causes(context: CommandContext, members: Sequence[Member]) -> str:
@@ -183,7 +181,7 @@ def step(explanation: Mapping[str, object]) -> str | None:
 
 def restart(context: CommandContext, scope: str, member: Member, request: Restart, timeout: float) -> MemberResult:
     """Restarts a member's server, and prints each step that takes a while."""
-    api_call = ApiCall.of(member.name, member.api_url, operations.RESTART, request)
+    api_call = ApiCall.of(member, operations.RESTART, request)
     pending = context.client.begin(api_call, budget=context.budget(timeout))
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
         if not context.quiet and (waits := step(explain(context, member)[0])):
@@ -252,7 +250,7 @@ def send(
 
     By default it waits a little longer than the operation may take, so that the agent's own answer arrives.
     """
-    calls = [ApiCall.of(member.name, member.api_url, operation, request) for member in members]
+    calls = [ApiCall.of(member, operation, request) for member in members]
     budget = context.budget(timeout or (operation.within or 5.0) + 5.0)
     return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
@@ -260,7 +258,7 @@ def send(
 def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[Q, Any], request: Q) -> MemberResult | None:
     """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
-        api_call = ApiCall.of(member.name, member.api_url, operation, request)
+        api_call = ApiCall.of(member, operation, request)
         (answer,) = context.client.call_all((api_call,), budget=context.budget(5.0))
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
             context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")

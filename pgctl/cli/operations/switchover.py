@@ -245,11 +245,9 @@ def _send(
         key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
     )
     for member in members:
-        sent = _post(context, cluster, request, ApiCall.of(member.name, member.api_url, operation, request), timeout)
+        sent = _post(context, cluster, request, ApiCall.of(member, operation, request), timeout)
         if operation is operations.SWITCHOVER and sent.result and sent.result.status == 501:  # it knows only /failover
-            sent = _post(
-                context, cluster, request, ApiCall.of(member.name, member.api_url, operations.FAILOVER, request), timeout
-            )
+            sent = _post(context, cluster, request, ApiCall.of(member, operations.FAILOVER, request), timeout)
         if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
             return sent
     if request.restored_to:

@@ -14,6 +14,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import member as member_documents
+from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role
 from pgctl.model.peer_status import PeerStatus
@@ -39,7 +40,7 @@ def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER
     if not api_url or scope != context.configuration().scope:
         return None
     try:
-        answer = context.client.get(api_url, path, budget=BUDGET)
+        answer = context.client.get(Member.at(scope, "", api_url), path, budget=BUDGET)
     except PgctlError:
         return None
     return answer.text if answer.status in (200, 503) and json_values.load(answer.text) is not None else None
@@ -51,17 +52,17 @@ def last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | 
     return document if document is not None and "members" in document else None
 
 
-def api_urls(cluster: Mapping[str, object]) -> dict[str, str]:
-    """Name → API URL of its members."""
-    return {str(member.get("name")): str(member.get("api_url") or "") for member in json_values.rows(cluster.get("members"))}
+def _members_in(scope: str, cluster: Mapping[str, object]) -> list[Member]:
+    rows = json_values.rows(cluster.get("members"))
+    return [Member.at(scope, str(row.get("name")), json_values.text(row.get("api_url"))) for row in rows]
 
 
 def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
     """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
     document = last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
-    answers = context.client.status(tuple(api_urls(document or {}).items()), budget=BUDGET, path=schema.DETAILED)
-    last = None if document is None else brought_up_to_date(document, answers)
+    answers = context.client.status(_members_in(scope, document or {}), budget=BUDGET, path=schema.DETAILED)
+    last = None if document is None else brought_up_to_date({**document, "scope": scope}, answers)
     return Reading(scope, now, None, error, answers, last=last, own_etcd=context.own_etcd is not None)
 
 
@@ -114,10 +115,11 @@ def brought_up_to_date(document: Mapping[str, object], statuses: Sequence[PeerSt
         synchronous_mode=SyncMode.QUORUM if "quorum_standby" in roles.values() else SyncMode.ON,
         standby_cluster=StandbyCluster() if Role.STANDBY_LEADER in roles.values() else None,
     )
+    scope = str(document.get("scope") or "")
     return Cluster(
-        str(document.get("scope") or ""),
+        scope,
         Leader(MemberName(leading[0]), Revision(0)) if leading else None,
-        tuple(_member(name, row, heard.get(name)) for name, row in rows.items()),
+        tuple(_member(name, row, heard.get(name))._replace(cluster=ClusterId(scope)) for name, row in rows.items()),
         next((status.identifier for status in heard.values()), ""),
         settings,
         status=Status(max((status.lsn for status in heard.values() if status.primary and status.lsn), default=Lsn(0))),

@@ -66,7 +66,9 @@ def publish(view: View) -> Effects:
     if not was_read(view):
         return ()
     wanted = member_key.member(view)
-    known = view.cluster.member(view.me) == wanted and view.memory.published is not None
+    stored = view.cluster.member(view.me)
+    is_current = stored is not None and stored == wanted._replace(cluster=stored.cluster)
+    known = is_current and view.memory.published is not None
     return () if known else (PublishMember(wanted),)
 
 

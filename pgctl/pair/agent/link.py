@@ -17,6 +17,7 @@ from pgctl.ha.types.view import View
 from pgctl.model import inspection, partner
 from pgctl.model.backup import BackupState
 from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member
 from pgctl.model.partner import Contact, Report
 from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import operations
@@ -158,7 +159,8 @@ class Link:
 
         A member that is silent does not delay the news that this one has meanwhile.
         """
-        calls = [ApiCall.of(name, url, operations.REPORT, own) for name, url in targets.items()]
+        # No cluster is named, which saves a round trip between the sites. Both ends check the id of the pair instead.
+        calls = [ApiCall.of(Member.at("", name, url), operations.REPORT, own) for name, url in targets.items()]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
         deadline = self._services.clock.now() + _ANSWER_WITHIN
         hurries = pair.step is not Step.SETTLED

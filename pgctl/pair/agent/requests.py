@@ -104,7 +104,7 @@ def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
     if seen is None or readiness.is_broken(seen):
         return ()
     path = schema.with_trials(_TRIALS_WITHIN)
-    return services.client.status(readiness.leader_urls(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
+    return services.client.status(readiness.leaders(seen), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
 def promote(services: SharedServices, command: Command[None]) -> NewTerm:

@@ -49,10 +49,15 @@ def _check_standby(cluster: Cluster) -> None:
         raise RequestRefused(f"{cluster.scope} is not a standby cluster, and may have commits of its own", hint=_ANEW)
 
 
+def member_at(source: str) -> Member:
+    """Returns the member whose address the user has typed. The token, and no name, says which cluster is meant."""
+    return Member(MemberName(source), api_url=f"https://{addresses.join(*contact.place_of(source))}{schema.STATUS}")
+
+
 def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token: tuple[str, str]) -> Pair:
     """Has the primary cluster store its half of the pair, and returns the half for this one."""
     contact.find_ca(source, token[0])
-    other = Member(MemberName(source), api_url=f"https://{addresses.join(*contact.place_of(source))}{schema.STATUS}")
+    other = member_at(source)
     (status,) = member_operations.ask_status(context, [other])
     if not status.identifier:
         hint = f"Its server must run. If its passwords or its CA have changed, the data here cannot be kept. {_ANEW}"

@@ -9,7 +9,7 @@ from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
 from pgctl.model import forecast, health
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName, Role, State
+from pgctl.model.member import Member, Role, State
 from pgctl.model.partner import Link, Report
 from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair, Step
@@ -39,7 +39,7 @@ def switch(
         return _result(context, "switchover", target, "already so", f"{_report_of(link, target).member} is the primary")
     if (why := readiness.switch_obstacle(pair, link, allow_hazard=True)) is not None or link is None:
         raise RequestRefused(f"the switchover to {target} is refused", detail=why or "", hint="`pgctl status` says more.")
-    link = readiness.with_trials(link, member_operations.try_members(context, readiness.leader_urls(link)))
+    link = readiness.with_trials(link, member_operations.try_members(context, readiness.leaders(link)))
     if (hazard := readiness.hazard(pair, link)) is not None:
         if not allow_hazard:
             hint = "Fix that, or add --allow-hazard."
@@ -54,7 +54,7 @@ def switch(
     if not force:
         prompt.confirm(f"Switch from {source} to {target}?")
     context.sent_requests.append(f"switchover to {target}")
-    leader = Member(MemberName(old.member), api_url=old.members[old.member].api_url)
+    leader = readiness.author(old)
     accepted = request(context, leader, operations.SWITCH, Switch(allow_hazard))
     if not wait:
         return _result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
@@ -115,7 +115,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
         for member in cluster.members:
             request(context, member, operations.PROMOTE, None)
         return _result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
-    leader = Member(MemberName(link.own.member), api_url=link.own.members[link.own.member].api_url)
+    leader = readiness.author(link.own)
     accepted = request(context, leader, operations.PROMOTE, None)
     new = _await_primary(context, cluster, cluster.scope, accepted, 2 * cluster.settings.ttl + 60)
     detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
@@ -132,7 +132,7 @@ def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bo
     )
     if not force:
         prompt.confirm(f"Declare {pair.partner} lost?")
-    request(context, _author(own), operations.PROMOTE, None)
+    request(context, readiness.author(own), operations.PROMOTE, None)
 
 
 def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
@@ -156,7 +156,7 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     if not force:
         prompt.confirm(f"Withdraw the promotion of {scope}?")
     context.sent_requests.append(f"demotion of {scope}")
-    request(context, _author(link.own), operations.WITHDRAW, None)
+    request(context, readiness.author(link.own), operations.WITHDRAW, None)
     if _has_primary(context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda now: not _has_primary(now))):
         raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", hint="`pgctl status` says more.")
     return _result(context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
@@ -171,10 +171,6 @@ def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
 
 def _has_primary(cluster: Cluster) -> bool:
     return any(each.role in (Role.PRIMARY, Role.PROMOTED) and each.state != State.STOPPED for each in cluster.members)
-
-
-def _author(report: Report) -> Member:
-    return Member(MemberName(report.member), api_url=report.members[report.member].api_url)
 
 
 def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:

@@ -211,10 +211,9 @@ class OfCluster(_Standby):
         address = Address(api_url, addresses.postgres_url(member.address, member.port, "postgres"))
         pair = Pair(pair_again.pair_id(self._token), member.scope, members={member.name: address})
         request = Admit(pair, networks.of_address(member.address))
-        url = f"https://{addresses.join(*contact.place_of(self._source))}"
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
-            call = ApiCall.of(self._source, url, operations.ADMIT, request)
+            call = ApiCall.of(pair_again.member_at(self._source), operations.ADMIT, request)
             (answer,) = client.call_all([call], budget=self._context.budget(_ANSWER_WITHIN))
         report = partner.read_report(answer.document)
         if report is None:

@@ -6,9 +6,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName
 from pgctl.model.partner import Link
-from pgctl.model.values.pair import Address, Step
+from pgctl.model.values.pair import Step
 from pgctl.pair import readiness
 from pgctl.pair.cli import roles
 from pgctl.primitives.errors import RequestRefused
@@ -61,7 +60,6 @@ def _tell_standby(context: CommandContext, cluster: Cluster, link: Link | None) 
     """Returns whether the standby cluster has ended the pair too."""
     if link is None or link.partner is None or readiness.is_broken(link) or link.partner.term != link.own.term:
         return False
-    name = MemberName(link.partner.member)
-    member = Member(name, api_url=link.partner.members.get(name, Address()).api_url)
+    member = readiness.author(link.partner)
     result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
     return result.outcome in member_operations.SUCCESSFUL

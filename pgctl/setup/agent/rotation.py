@@ -9,7 +9,7 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
-from pgctl.model import addresses, health
+from pgctl.model import addresses
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT
 from pgctl.primitives.errors import PgctlError, RequestRefused
@@ -58,7 +58,7 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
 def _spread(services: SharedServices, name: str, body: Rotate) -> None:
     """The client verifies the member's certificate before the secret is sent."""
     cluster = services.published_state.last_view.cluster
-    member = health.at_either_site(cluster, name) if cluster else None
+    member = cluster.member_of_pair(name) if cluster else None
     ctl = services.own.read().ctl
     if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")

@@ -137,7 +137,7 @@ class Rotation:
         """The members of the etcd that a change of the CA restarts. Raises RequestRefused unless all are healthy."""
         options = self._context.own_etcd if self._secret is Secret.CA else None
         voters = etcd_members.read_voting_members(options, self._context.clock, _ANSWER_WITHIN) if options else ()
-        places = filter(None, (addresses.host_port(each.api_url or "") for each in health.of_partner(self.cluster)))
+        places = filter(None, (addresses.host_port(each.api_url or "") for each in self.cluster.partner_members))
         if options and (of_partner := [addresses.join(place[0], configuration.CLIENT_PORT) for place in places]):
             at_partner = {**options, "hosts": of_partner}
             self._partner_voters = etcd_members.read_voting_members(at_partner, self._context.clock, _ANSWER_WITHIN)
@@ -168,7 +168,7 @@ class Rotation:
     def _ask(self, step: Step, *names: str, **more: Any) -> dict[str, Progress]:
         """Asks these members at once. The login is read each time, as this host's file is among those that change."""
         request = Rotate(self._secret, self._mark, **more)
-        calls = [ApiCall.of(name, self.members[name].api_url, operations.ROTATE[step], request) for name in names]
+        calls = [ApiCall.of(self.members[name], operations.ROTATE[step], request) for name in names]
         ctl = load.load_ctl(hosts.LAYOUT.configuration, None).ctl
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
@@ -178,7 +178,7 @@ class Rotation:
 def _of_both_sites(cluster: Cluster) -> list[Member]:
     """Returns the members, and after them those of the standby cluster, which has the same CA and passwords."""
     own = sorted(health.with_silent(cluster), key=lambda member: member.name)
-    return own + sorted(health.of_partner(cluster), key=lambda member: member.name)
+    return own + sorted(cluster.partner_members, key=lambda member: member.name)
 
 
 def _progress(step: Step, result: MemberResult) -> Progress:

@@ -493,7 +493,7 @@ class FakeMembers(MemberClient):
             schema.read_status(name, json.dumps(self.answers[name], default=str))
             if name in self.answers
             else PeerStatus(name, False, problem="no answer within 1.0 s")
-            for name, _ in members
+            for name in (member.name for member in members)
         )
 
     def listens(self, conn_url, patience):

@@ -1,7 +1,7 @@
 """Orders: what is written at once, what is answered later, and restarts on a schedule."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from types import SimpleNamespace
@@ -54,10 +54,8 @@ def decided(reason: str = "") -> Decision:
 class AllReachable(MemberClient):
     """Every member answers at once, as a standby."""
 
-    def status(
-        self, members: Sequence[tuple[str, str]], *, budget: Seconds, optional: frozenset[str] = frozenset()
-    ) -> tuple[PeerStatus, ...]:
-        return tuple(PeerStatus(name, True) for name, _ in members)
+    def status(self, members, *, budget: Seconds, optional: frozenset[str] = frozenset()) -> tuple[PeerStatus, ...]:
+        return tuple(PeerStatus(member.name, True) for member in members)
 
 
 class CommandClient:

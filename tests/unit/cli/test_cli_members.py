@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from pgctl.cli.program import cli
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, Answer, FakeCluster, Reply
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, Answer, FakeCluster, Reply, delayed
 
 REASON = {"work_mem": {"old_value": "4MB", "new_value": "8MB"}}
 DONE = (200, "restarted successfully")
@@ -213,10 +213,9 @@ def test_a_role_can_be_asked_for(prod: FakeCluster) -> None:
 # --- reload -----------------------------------------------------------------------------------------------------------
 
 
-def test_reload_goes_to_all_at_once_and_a_silent_member_delays_nobody(prod: FakeCluster, silent: str) -> None:
+def test_reload_goes_to_all_at_once_and_a_silent_member_delays_nobody(prod: FakeCluster) -> None:
     answer_all(prod, "POST", "/reload", (202, "reload scheduled"))
-    prod.member("b")
-    prod.put("members/b", {"api_url": silent, "role": "replica", "state": "running"})
+    prod.agent("b").answers["POST", "/reload"] = delayed(3600, (202, "reload scheduled"))
     result = prod.run("--timeout", "1.5", "reload", "--force", "-f", "json")
     assert result.exit_code == 3
     assert {row["member"]: row["result"] for row in json.loads(result.stdout)} == {

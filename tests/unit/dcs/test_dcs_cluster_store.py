@@ -11,6 +11,7 @@ from pgctl.model.cluster import Leader, Revision, Status
 from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
+from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.sync import SyncState
@@ -190,7 +191,9 @@ def test_what_is_written_is_read_again(shared_store: SharedStore) -> None:
     store.write_initialize("", expect=ABSENT, budget=SOON)
     store.write_failover_request(request, budget=SOON)
     found = store.read(budget=SOON)
-    assert found.members == (member,) and found.status == Status(Lsn(7), {"s": 1}, ("s",))
+    assert found.members == (member._replace(cluster=ClusterId(found.scope)),) and found.status == Status(
+        Lsn(7), {"s": 1}, ("s",)
+    )
     assert found.history == History((line,), True) and found.failsafe == {"a": "http://h"}
     assert found.journal.events == (Event("t", "x"),) and found.settings.ttl == 40 and found.initialize == ""
     assert found.failover_request == request

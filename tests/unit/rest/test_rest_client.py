@@ -10,8 +10,11 @@ from contextlib import closing
 import pytest
 
 from pgctl.config.sections import CtlSection
+from pgctl.model import member as model
+from pgctl.model.identity import ClusterId
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError
 from pgctl.primitives.units import Seconds
+from pgctl.rest import operations
 from pgctl.rest.client import ApiCall, MemberClient
 
 FOREVER = Seconds(3600)
@@ -99,46 +102,55 @@ def drips(wire: socket.socket) -> None:
         pass
 
 
+def at(name, url):
+    return model.Member.at("prod", name, url)
+
+
 def nobody() -> str:
     """A URL where nothing listens."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return f"http://127.0.0.1:{probe.getsockname()[1]}/patroni"
 
 
-STATUS = {"state": "running", "role": "replica", "xlog": {"received_location": 9, "replayed_location": 9}}
+STATUS = {
+    "state": "running",
+    "role": "replica",
+    "xlog": {"received_location": 9, "replayed_location": 9},
+    "patroni": {"scope": "prod"},
+}
 CLIENT = MemberClient(CtlSection())
 
 
 def test_status_of_members_in_the_order_asked(start: Start) -> None:
     good, down = start(answers(503, STATUS)), start(answers(200, {"state": "stopped", "role": "replica"}))
     page = start(answers(502, "<html>bad gateway</html>"))
-    found = CLIENT.status([("a", nobody()), ("b", good.url), ("c", down.url), ("d", page.url)], budget=FOREVER)
+    found = CLIENT.status([at("a", nobody()), at("b", good.url), at("c", down.url), at("d", page.url)], budget=FOREVER)
     assert [(status.name, status.reachable) for status in found] == [("a", False), ("b", True), ("c", False), ("d", False)]
     assert found[1].lsn == 9, "the HTTP status is not looked at"
     assert "refused" in found[0].problem and found[3].problem == "answered 502"
 
 
 def test_a_refused_connection_is_an_answer_at_once() -> None:
-    assert CLIENT.status([("a", nobody())], budget=FOREVER)[0].unserved
+    assert CLIENT.status([at("a", nobody())], budget=FOREVER)[0].unserved
 
 
 def test_a_host_without_an_agent_is_told_from_one_that_is_silent(start: Start) -> None:
     found = [
-        *CLIENT.status([("a", nobody())], budget=FOREVER),
-        *CLIENT.status([("b", start(silent).url)], budget=Seconds(0.3)),
+        *CLIENT.status([at("a", nobody())], budget=FOREVER),
+        *CLIENT.status([at("b", start(silent).url)], budget=Seconds(0.3)),
     ]
     assert [(status.reachable, status.unserved) for status in found] == [(False, True), (False, False)]
 
 
 def test_a_silent_member_does_not_delay_the_others_beyond_the_deadline(start: Start) -> None:
     good, mute, slow = start(answers(200, STATUS)), start(silent), start(drips)
-    found = CLIENT.status([("a", mute.url), ("b", good.url), ("c", slow.url)], budget=Seconds(2))
+    found = CLIENT.status([at("a", mute.url), at("b", good.url), at("c", slow.url)], budget=Seconds(2))
     assert [status.reachable for status in found] == [False, True, False]
 
 
 def test_the_optional_are_not_waited_for(start: Start) -> None:
     good, mute = start(answers(200, STATUS)), start(silent)
-    ask = [("dead", mute.url), ("b", good.url)]
+    ask = [at("dead", mute.url), at("b", good.url)]
     assert [status.reachable for status in CLIENT.status(ask, budget=FOREVER, optional=frozenset({"dead"}))] == [
         False,
         True,
@@ -147,7 +159,7 @@ def test_the_optional_are_not_waited_for(start: Start) -> None:
 
 def test_when_all_are_optional_all_are_waited_for(start: Start) -> None:
     good = start(answers(200, STATUS))
-    assert CLIENT.status([("b", good.url)], budget=FOREVER, optional=frozenset({"b"}))[0].reachable
+    assert CLIENT.status([at("b", good.url)], budget=FOREVER, optional=frozenset({"b"}))[0].reachable
 
 
 def test_nobody_to_ask() -> None:
@@ -155,7 +167,7 @@ def test_nobody_to_ask() -> None:
 
 
 def test_many_members_at_once(start: Start) -> None:
-    members = [(str(number), start(answers(200, STATUS)).url) for number in range(40)]
+    members = [at(str(number), start(answers(200, STATUS)).url) for number in range(40)]
     assert all(status.reachable for status in CLIENT.status(members, budget=Seconds(10)))
 
 
@@ -177,18 +189,18 @@ def test_a_member_that_does_not_know_the_new_password_is_given_the_previous_one(
     seen: list[bytes] = []
     member = start(answers(401, "not authenticated", seen))
     client = MemberClient(CtlSection(username="admin", password="new", previous_password="old"))
-    assert client.get(member.url, "/patroni", budget=FOREVER).status == 401
+    assert client.get(at("a", member.url), "/patroni", budget=FOREVER).status == 401
     sent = [base64.b64decode(request.partition(b"Basic ")[2].partition(b"\r\n")[0]) for request in seen]
     assert sent == [b"admin:new", b"admin:old"]
     seen.clear()
     fine = start(answers(200, STATUS, seen))
-    assert client.get(fine.url, "/patroni", budget=FOREVER).status == 200 and len(seen) == 1
+    assert client.get(at("a", fine.url), "/patroni", budget=FOREVER).status == 200 and len(seen) == 1
 
 
 def test_each_verb(start: Start) -> None:
     seen: list[bytes] = []
     url = start(answers(200, {"ttl": 30}, seen)).url
-    assert CLIENT.get(url, "/config", budget=FOREVER).json() == {"ttl": 30}
+    assert CLIENT.call(ApiCall("a", url, "GET", "/config"), budget=FOREVER).json() == {"ttl": 30}
     CLIENT.call(ApiCall("a", url, "PATCH", "/config", {"pause": None}), budget=FOREVER)
     CLIENT.call(ApiCall("a", url, "DELETE", "/restart"), budget=FOREVER)
     assert [raw.split(b" ")[0] for raw in seen] == [b"GET", b"PATCH", b"DELETE"]
@@ -206,7 +218,7 @@ def test_an_order_without_an_answer_may_have_been_carried_out(start: Start) -> N
 
 def test_a_question_without_an_answer_has_no_outcome(start: Start) -> None:
     with pytest.raises(PeerError):
-        CLIENT.get(start(silent).url, "/config", budget=Seconds(0.3))
+        CLIENT.get(at("a", start(silent).url), "/config", budget=Seconds(0.3))
 
 
 @pytest.mark.parametrize("url", ["", "not a url", "http://", "http://[::1", "ftp://127.0.0.1/x", "http://a b/"])
@@ -261,3 +273,40 @@ def test_polls_keep_their_connection_and_get_a_new_one_if_the_member_has_forgott
     with closing(MemberClient(CtlSection())) as client:
         assert [client.call(poll, budget=FOREVER).status for _ in range(3)] == [200] * 3
     assert requests_by_connection == [3, 1]
+
+
+@pytest.mark.parametrize(
+    ("body", "problem"),
+    [
+        ({"patroni": {"scope": "shop", "name": "a"}}, 'belongs to the cluster "shop", not to "prod"'),
+        ({"patroni": {"scope": "preprod"}}, 'belongs to the cluster "preprod"'),
+        ({"patroni": {"scope": "prod", "name": "b"}}, 'is the member "b", not "a"'),
+        ({"database_system_identifier": "8"}, 'another cluster called "prod"'),
+        ({"patroni": None}, "does not say which cluster"),
+    ],
+)
+def test_another_agent_is_not_believed_and_gets_no_request(start, body, problem):
+    seen = []
+    member = at("a", start(answers(200, STATUS | body, seen)).url)._replace(cluster=ClusterId("prod", "7"))
+    (status,) = CLIENT.status([member], budget=FOREVER)
+    assert status.other_agent and not status.body and status.lsn is None and problem in status.problem
+    calls = [ApiCall.of(member, operations.PROMISE, {}), ApiCall.to(member, "GET", "/explain")]
+    for result in CLIENT.call_all(calls, budget=FOREVER):
+        assert result.response is None and not result.unknown and problem in result.problem
+    assert [request.partition(b" HTTP")[0] for request in seen] == [b"GET /patroni"] * 3
+
+
+@pytest.mark.parametrize("agent", [{"scope": "prod", "name": 1}, {"scope": "prod"}, {"scope": "/team/prod/"}])
+def test_the_member_that_was_meant_gets_the_request(start, agent):
+    seen = []
+    member = at("1", start(answers(200, {"patroni": agent}, seen)).url)
+    assert CLIENT.call(ApiCall.of(member, operations.RELOAD, None), budget=FOREVER).status == 200
+    assert seen[-1].startswith(b"POST /reload ")
+
+
+@pytest.mark.parametrize("status", [401, 403, 500])
+def test_an_agent_that_does_not_say_who_it_is_gets_no_request(start, status):
+    seen = []
+    member = at("a", start(answers(status, "no", seen)).url)
+    CLIENT.call_all([ApiCall.of(member, operations.RELOAD, None)], budget=FOREVER)
+    assert [request.partition(b" HTTP")[0] for request in seen] == [b"GET /patroni"]

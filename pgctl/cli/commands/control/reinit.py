@@ -123,7 +123,7 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
 def _request(context: CommandContext, members: Sequence[Member], body: Reinitialize, plans: Plans) -> list[MemberResult]:
     """Sends the requests. A member may delete its data first only if it has planned that, and the operator was told."""
     requests = {each.name: body._replace(keep_data=each.name not in plans.data_go_first) for each in members}
-    calls = [ApiCall.of(each.name, each.api_url, operations.REINITIALIZE, requests[each.name]) for each in members]
+    calls = [ApiCall.of(each, operations.REINITIALIZE, requests[each.name]) for each in members]
     answers = context.client.call_all(calls, budget=context.budget(35.0))
     return [explain_result(member_operations.read_answer(answer)) for answer in answers]
 

@@ -11,7 +11,7 @@ from pgctl.cli import connection_strings, options, pooler_advice, target
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
-from pgctl.model import addresses, health
+from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.settings import Consent
 from pgctl.model.values import json_values
@@ -140,7 +140,7 @@ def destination(cluster: Cluster, reads: bool = False, host: str | None = None, 
     if proxy is None or not proxy.hosts or partner_lacks_proxies:
         if host:
             raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
-        of_partner = (addresses.host_port(member.conn_url or "") for member in health.of_partner(cluster))
+        of_partner = (addresses.host_port(member.conn_url or "") for member in cluster.partner_members)
         places = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, of_partner)))
         return Destination(places, "standby" if reads else "primary", tls=tls)
     partner = Proxy(pooler=True) if pair is None or not pair.proxy.hosts or host else pair.proxy

@@ -13,6 +13,7 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.cli.views import without_store
+from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
@@ -34,7 +35,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     """
     members, reading = find_members(context, words)
     store_error = reading.store_error
-    requests = [ApiCall(name, api_url, "GET", schema.EXPLAIN) for name, api_url in members]
+    requests = [ApiCall.to(member, "GET", schema.EXPLAIN) for member in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
     answers = context.client.call_all(requests, budget=budget)
     explanations = [read_explanation(answer) for answer in answers]
@@ -47,30 +48,31 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     return code
 
 
-def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], Reading]:
-    """Returns (name, API URL) of the members to ask. While the DCS does not answer, they come from this host's agent."""
+def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequence[Member], Reading]:
+    """Returns the members to ask. While the DCS does not answer, they come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
         if not cluster.members:
             raise PgctlError(
                 f"no agent of {cluster.scope} reports to the DCS", hint="Start pgctl-agent on the members' hosts."
             )
-        members = [(str(member.name), member.api_url or "") for member in target.select_members(cluster, names)]
+        members = target.select_members(cluster, names)
         return members, survey.with_answers(context, cluster)
     except StoreUnreachable as error:
         scope = context.configuration().scope
         reading = without_store.reading(context, scope, error) if scope else None
-        api_urls = {str(each.name): each.api_url or "" for each in reading.last.members} if reading and reading.last else {}
-        if reading is None or not api_urls or (words and words[0] not in (scope, *api_urls)):  # or another cluster is meant
+        known = {str(each.name): each for each in reading.last.members} if reading and reading.last else {}
+        if reading is None or not known or (words and words[0] not in (scope, *known)):  # or another cluster is meant
             raise
-        named = set(words) & api_urls.keys()
-        return [(name, url) for name, url in api_urls.items() if name in named or not named], reading
+        named = set(words) & known.keys()
+        return [member for name, member in known.items() if name in named or not named], reading
 
 
-def _conditions(reading: Reading, named: Sequence[tuple[str, str]]) -> list[str]:
+def _conditions(reading: Reading, named: Sequence[Member]) -> list[str]:
     """What is wrong with the cluster, or with the named members, and its fix. A rule says only what an agent does."""
     verdict = judge.judge(reading)
-    found = [each for each in verdict.needs_person if not named or each.member in ("", *dict(named))]
+    names = [member.name for member in named]
+    found = [each for each in verdict.needs_person if not named or each.member in ("", *names)]
     return [verdict.headline, *verdict_view.fixes(found), ""] if found else []
 
 

@@ -18,14 +18,17 @@ def test_a_base_backup_that_is_missing_is_a_command(prod: FakeCluster) -> None:
     prod.member("a", "primary", pgctl={"archive": ["there is no base backup"]})
     command = "pg_basebackup -h a.example -p 5432 -U ROLE -c fast -D '/the backups/'$(date +%F)"
     assert remedy(prod).startswith("make sure that archive_command works"), "the leader does not say whether it does"
-    prod.agent("a").answers["GET", "/patroni"] = (200, {"state": "running", "role": "primary", "pgctl": {"version": "1"}})
+    prod.agent("a").answers["GET", "/patroni"] = (
+        200,
+        {"state": "running", "role": "primary", "pgctl": {"version": "1"}, "patroni": {"scope": "prod"}},
+    )
     assert remedy(prod) == f"make a base backup: {command}"
 
 
 def test_the_fix_for_a_failing_archiver_does_not_depend_on_the_words_of_the_problem(prod: FakeCluster) -> None:
     prod.member("a", "primary", pgctl={"archive": ["in other words"]})
     status = {"state": "running", "role": "primary", "pgctl": {"archive_failure": "000000010000000000000002"}}
-    prod.agent("a").answers["GET", "/patroni"] = (200, status)
+    prod.agent("a").answers["GET", "/patroni"] = (200, {**status, "patroni": {"scope": "prod"}})
     assert remedy(prod).startswith("fix archive_command")
 
 

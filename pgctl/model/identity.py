@@ -1,0 +1,49 @@
+"""This module decides whether an agent is the member that a caller means. It does no I/O.
+
+An address in the DCS can outlive its member. The keys of a retired cluster remain while its hosts serve another one, and the
+address of a Pod goes to the next Pod.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pgctl.model.values import json_values
+
+
+class ClusterId(NamedTuple):
+    """This names the cluster that an agent must belong to. A field that is empty is not compared."""
+
+    scope: str = ""
+    identifier: str = ""
+    """The system identifier tells two clusters of one name apart, as in two namespaces.
+
+    It is asked only of a member without a key. One that renews its key belongs to the cluster even with other data, as
+    during a major upgrade or before `reinit`.
+    """
+
+
+def mismatch(name: str, cluster: ClusterId, status: Mapping[str, object]) -> str | None:
+    """Returns why an answer to `GET /patroni` is not from that member, as the end of a sentence, or None if it is.
+
+    An empty `name` stands for any member. An early Patroni 3 does not report the member's name.
+    """
+    if not cluster.scope:
+        return None
+    agent = json_values.fields(status.get("patroni"))
+    if agent.get("scope") is None:
+        return "does not say which cluster it belongs to"
+    scope = str(agent["scope"])
+    if not _is_same_scope(scope, cluster.scope):
+        return f'belongs to the cluster "{scope}", not to "{cluster.scope}"'
+    if name and str(agent.get("name", name)) != name:
+        return f'is the member "{agent["name"]}", not "{name}"'
+    identifier = json_values.text(status.get("database_system_identifier"))
+    if identifier and cluster.identifier and identifier != cluster.identifier:
+        return f'belongs to another cluster called "{scope}", with the system identifier {identifier}'
+    return None
+
+
+def _is_same_scope(one: str, other: str) -> bool:
+    """Compares two scopes from their ends, because `team/shop` in `/service` is also `shop` in `/service/team`."""
+    shorter, longer = sorted((f"/{scope.strip('/')}" for scope in (one, other)), key=len)
+    return longer.endswith(shorter)
