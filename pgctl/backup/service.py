@@ -8,12 +8,18 @@ import base64
 import json
 import zlib
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.backup.contents import Archive
 from pgctl.config.sections import Configuration
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
 from pgctl.model.member import nothing
 from pgctl.model.values import json_values
+from pgctl.model.values import pair as pair_setting
+from pgctl.model.values.pair import Address
 from pgctl.primitives.errors import PgctlError
 
 ANNOTATION = "pgctl-service"
@@ -28,6 +34,9 @@ class Service(NamedTuple):
     ca_certificate: str = ""
     ca_key: str = ""
     """Both are empty unless `pgctl setup` made the cluster."""
+    scope: str = ""
+    members: Mapping[str, Address] = MappingProxyType({})
+    """Where a rebuild asks whether the cluster still runs. Earlier releases stored neither this nor `scope`."""
 
     def __repr__(self) -> str:
         return "Service(...)"
@@ -51,9 +60,17 @@ def of(settings: Mapping[str, object], own: Configuration, ca_certificate: str =
     return Service({**unpaired, "postgresql": section}, known, ca_certificate, ca_key)
 
 
+def with_members(service: Service, cluster: Cluster) -> Service:
+    """Returns the service with the cluster's name, and the addresses of its members."""
+    reachable = (each for each in health.with_silent(cluster) if each.api_url)
+    members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in reachable}
+    return service._replace(scope=cluster.scope, members=members)
+
+
 def dump(service: Service) -> str:
     """Equal services give equal texts."""
-    return json.dumps(json_values.load(json_values.dump(service._asdict())), sort_keys=True)
+    document = service._asdict() | {"members": pair_setting.to_mapping(service.members)}
+    return json.dumps(json_values.load(json_values.dump(document)), sort_keys=True)
 
 
 def seal(service: Service, passphrase: str) -> str:
@@ -78,7 +95,16 @@ def unseal(value: str, passphrase: str) -> Service:
     except (ValueError, zlib.error) as error:
         raise PgctlError("the settings in the repository are damaged", detail=str(error)) from error
     settings, accounts = (json_values.fields(found.get(name)) for name in ("settings", "accounts"))
-    return Service(settings, accounts, str(found.get("ca_certificate") or ""), str(found.get("ca_key") or ""))
+    ca_certificate, ca_key, scope = (str(found.get(name) or "") for name in ("ca_certificate", "ca_key", "scope"))
+    return Service(settings, accounts, ca_certificate, ca_key, scope, pair_setting.read_members(found.get("members")))
+
+
+def last_known(archives: Sequence[Archive], passphrase: str) -> Service:
+    """Returns the service that was stored last. It has no settings and no members if none can be read."""
+    with suppress(PgctlError):
+        if values := list(annotations(archives).values()):
+            return unseal(values[-1], passphrase)
+    return Service({})
 
 
 def annotations(archives: Sequence[Archive]) -> dict[str, str]:

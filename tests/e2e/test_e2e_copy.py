@@ -85,12 +85,13 @@ def production(build, publisher, scheduler, tmp_path, monkeypatch):
     return start
 
 
-def test_a_copy_leaves_the_publisher_to_production(production, publisher, scheduler, tmp_path, bin_dir):
+@pytest.mark.parametrize("options", [[], pytest.param(["--copy"], marks=pytest.mark.slow)], ids=["implied", "requested"])
+def test_a_copy_leaves_the_publisher_to_production(production, publisher, scheduler, tmp_path, bin_dir, options):
     cluster = production(nodes=1)
     leader = cluster.leader()
     logins = publisher.logins()
     (tmp_path / "passphrase").write_text("open sesame")
-    words = ["backup", "bootstrap", f"{tmp_path}/repository", "--copy", "--passphrase-file", f"{tmp_path}/passphrase"]
+    words = ["backup", "bootstrap", f"{tmp_path}/repository", *options, "--passphrase-file", f"{tmp_path}/passphrase"]
     method = {"command": shlex.join([*PGCTL, *words]), "keep_existing_recovery_conf": True}
     copy = Cluster(str(tmp_path / "copy"), nodes=1, settings={**STEADY, **settings(**scheduler)}, bin_dir=str(bin_dir))
     edit(copy.plan, "pg1", lambda document: section(document, "bootstrap").update(method="restore", restore=method))
@@ -102,6 +103,8 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
         if scheduler:
             assert "UPDATE cron.job SET active = true WHERE jobid IN (1)" in report
             assert copy.query("pg1", "SELECT active FROM cron.job") == [(False,)]
+        refusal = " ".join(backup(copy, "enable", tmp_path / "repository", code=1).split())
+        assert "another cluster owns the repository" in refusal and "--take-over" in refusal
         publisher.query("INSERT INTO orders VALUES (2)")
         cluster.wait("production gets the row", lambda: len(cluster.query(leader, "TABLE orders")) == 2)
         assert publisher.logins() == logins and copy.query("pg1", "TABLE orders") == [(1,)]

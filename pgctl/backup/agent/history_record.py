@@ -6,7 +6,17 @@ import threading
 from collections.abc import Collection
 from contextlib import suppress
 
-from pgctl.backup import contents, continuity, histories, inventory, ownership, plain_restore, repository
+from pgctl.backup import (
+    contents,
+    continuity,
+    histories,
+    inventory,
+    ownership,
+    plain_restore,
+    repository,
+    service,
+    signs_of_life,
+)
 from pgctl.backup.agent.repository_handle import RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive
 from pgctl.backup.histories import Histories
@@ -16,6 +26,7 @@ from pgctl.ha import superseded
 from pgctl.ha.types.view import ReadView
 from pgctl.model import timeline as timelines
 from pgctl.model.backup import Ordinal, RepositoryState
+from pgctl.model.cluster import Cluster
 from pgctl.model.server import Phase
 from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import ServerError
@@ -85,14 +96,21 @@ def _to_repair(tool: PgBackRest, archive: Archive, line: TimelineHistory, names:
     return {line.timeline: timelines.show(line), **missing}
 
 
-def other_history(tool: PgBackRest, archive: Archive, state: RepositoryState, line: TimelineHistory) -> str | None:
-    """Describes the timeline of another owner, unless this cluster plainly continues it. Raises ServerError."""
+def other_history(
+    tool: PgBackRest, archive: Archive, cluster: Cluster, state: RepositoryState, line: TimelineHistory
+) -> str | None:
+    """Describes the timeline of another owner, unless that is gone and this cluster continues it. Raises ServerError."""
     known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
     if known.record is None or known.record.owner in (state.owner, state.former_owner):
         return None
     theirs = known.line(known.record.timeline)
     is_continued = theirs in timelines.lineage(line) and not known.loses_wal(theirs, line)
-    return None if is_continued and not state.displaced_by else known.describe(theirs)
+    if not is_continued or state.displaced_by:
+        return known.describe(theirs)
+    stored = service.last_known([archive], tool.repository.passphrase)
+    own_urls = [each.api_url or "" for each in cluster.members]
+    sign = signs_of_life.ask_members(stored, [archive.identifier], tool.instance.clock, besides=own_urls).sign
+    return sign and f"{known.describe(theirs)}, and {sign}"
 
 
 def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:

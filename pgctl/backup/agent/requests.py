@@ -167,7 +167,7 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
     archiver = pgbackrest.read_archiver(instance)
     foreign = archiver.mode != "off" and (bool(archiver.library) or repository.is_foreign(archiver.command))
     line = view.server.history if view.leads and archives and archives[-1].identifier == own else None
-    other = history_record.other_history(tool, archives[-1], state, line) if line is not None else None
+    other = history_record.other_history(tool, archives[-1], view.cluster, state, line) if line is not None else None
     return HostCheck(foreign_archive=foreign, needs_restart=archiver.mode != "on", other_history=other or "")
 
 

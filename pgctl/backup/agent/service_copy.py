@@ -41,7 +41,7 @@ class ServiceCopy:
         if self._failed_at is not None and self._clock.now() < self._failed_at + _AGAIN:
             return
         try:
-            current = _read(_settings_for(cluster, ordinal), own)
+            current = service.with_members(_read(_settings_for(cluster, ordinal), own), cluster)
             subject = (current, state.configuration, state.last_backup)
             if subject != self._stored:
                 store(self._tool(), current, cluster.known_identifier or "")

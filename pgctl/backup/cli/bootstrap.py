@@ -34,6 +34,7 @@ _SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
 @from_backup.timeline_option
 @from_backup.as_of_option
 @click.option("--copy", is_flag=True, help="The old cluster still runs: switch subscriptions and scheduled jobs off.")
+@from_backup.take_over_option
 @questions.repository_options
 @click.option("--datadir", required=True, metavar="PATH", help="The empty data directory. The agent adds this option.")
 @click.option("--scope", hidden=True, expose_value=False)
@@ -45,6 +46,7 @@ def bootstrap(
     timeline: int | None,
     as_of: str | None,
     copy: bool,
+    take_over: bool,
     datadir: str,
     **given: Any,
 ) -> None:
@@ -52,7 +54,9 @@ def bootstrap(
 
     Use it for a new cluster in Kubernetes, or for one with configuration files of your own. The method needs
     `keep_existing_recovery_conf: true`. Nothing is written to the repository. On hosts, use `pgctl setup --from-backup`.
+    If the old cluster shows a sign of life, --copy is implied, unless you give --take-over.
     """
+    from_backup.check_intent(copy=copy, take_over=take_over)
     data_dir = Path(datadir).absolute()
     with explained(f"cannot restore into {data_dir}", kind=PgctlError):
         if data_dir.exists() and any(data_dir.iterdir()):
@@ -61,6 +65,10 @@ def bootstrap(
         source = from_backup.read_repository(location, Given(**given), lasting=False)
         source = from_backup.as_of(source, times.parse_past(as_of, context.local_time()))
         chosen = from_backup.find(context, source, target, label, timeline)
+        if not (copy or take_over) and (sign := from_backup.find_sign_of_life(context, source)):
+            # A refusal would reach nobody, and the agent would repeat it until the old cluster is unreachable for once.
+            context.warn(f"the old cluster still runs ({sign}), so --copy is implied; --take-over would replace it")
+            copy = True
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)

@@ -5,28 +5,39 @@ import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import contents, kinds, origin, repository
+from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life
 from pgctl.backup.cli import enable, new_cluster, questions
 from pgctl.backup.cli.former_service import INSTEAD, FormerService
+from pgctl.backup.inventory import Ask
 from pgctl.backup.kinds import Given
 from pgctl.backup.repository import Repository
+from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.output import times
+from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
 from pgctl.model import health, outside_links
 from pgctl.model.backup import INCREMENTAL, Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PgctlError, ServerError, StoreUnreachable, UsageError, explained
+from pgctl.primitives.errors import (
+    ConfigError,
+    PgctlError,
+    RequestRefused,
+    ServerError,
+    StoreUnreachable,
+    UsageError,
+    explained,
+)
 from pgctl.primitives.units import Seconds, Wall, show_bytes
 from pgctl.rest import operations as core_operations
 from pgctl.setup import configuration, defaults, host, yaml_edit
@@ -40,6 +51,11 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD = ("bootstrap", origin.METHOD)
 _SILENT_FOR = 120.0
+_COPY_OR_TAKE_OVER = (
+    "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
+    "first, or add --take-over."
+)
+take_over_option = click.option("--take-over", is_flag=True, help="Replace the old cluster even if it still runs.")
 as_of_option = click.option("--as-of", metavar="TIME", help="Read a bucket that keeps versions as it was at this time.")
 timeline_option = click.option(
     "--timeline", type=click.IntRange(1), metavar="NUMBER", help="Follow this timeline.  [default: the service's]"
@@ -50,6 +66,7 @@ def options(command: F) -> F:
     """Adds the options that `take` reads."""
     command = questions.repository_options(command)
     for option in (
+        take_over_option,
         click.option("--copy", is_flag=True, help="Make a copy that does not disturb the old cluster, which still runs."),
         as_of_option,
         timeline_option,
@@ -66,16 +83,25 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     given = Given(*(wanted.pop(name) for name in Given._fields))
     location, to, label, then, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy"))
     timeline = wanted.pop("timeline")
+    take_over = wanted.pop("take_over")
     if location is None:
-        if any((*given, to, label, timeline, then, copy)):
+        if any((*given, to, label, timeline, then, copy, take_over)):
             raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
         return new_cluster.NewCluster(context)
     if wanted["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
+    check_intent(copy=copy, take_over=take_over)
     target = times.parse_past(to, context.local_time())
     moment = times.parse_past(then, context.local_time())
     source = as_of(read_repository(location, given, lasting=not (copy or moment)), moment)
-    return FromBackup(context, source, target, label, timeline, copy=copy)
+    return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over)
+
+
+def check_intent(*, copy: bool, take_over: bool) -> None:
+    """Raises UsageError if both options are given."""
+    if copy and take_over:
+        hint = "--copy leaves the old cluster alone, and --take-over replaces it."
+        raise UsageError("--copy and --take-over exclude each other", hint=hint)
 
 
 def as_of(source: Repository, moment: datetime | None) -> Repository:
@@ -106,10 +132,8 @@ def find(
         )
     _require_program(source, installed)
     context.print_status(f"reading {source.location}")
-    with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
-        for name, content in repository.files(source, Path(directory), {}).items():
-            Path(directory, name).write_text(content, encoding="utf-8")
-        chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label, timeline)
+    with _reading(source) as ask:
+        chosen = origin.choose(ask, to, label, timeline)
     _require_program(source, installed, chosen.found.archive.major)
     backup = chosen.stored.backup
     until = times.to_text(times.local_time(Wall(chosen.until)))
@@ -119,6 +143,45 @@ def find(
     if chosen.period.hole is not None and chosen.to is None:
         context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
     return chosen
+
+
+def find_sign_of_life(context: CommandContext, source: Repository) -> str | None:
+    """Returns evidence that the cluster of this repository still runs, if there is any. Raises PgctlError."""
+
+    def announce(seconds: float) -> None:
+        context.print_message(
+            f"Waiting {seconds:.0f} s to see whether the old cluster still archives; --take-over skips that."
+        )
+
+    context.print_status("looking for the old cluster")
+    with _reading(source) as ask:
+        archives = contents.read_archives(ask)
+        can_grow = bool(archives) and kinds.AS_OF not in source.options
+        watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
+        stored = service.last_known(archives, source.passphrase)
+        members = signs_of_life.ask_members(stored, [each.identifier for each in archives], context.clock)
+        return members.sign or (watch.await_sign(members, announce) if watch else None)
+
+
+def _require_lost(context: CommandContext, source: Repository) -> None:
+    """Raises RequestRefused if the old cluster runs. That it does not cannot be seen, so a person is asked."""
+    if sign := find_sign_of_life(context, source):
+        raise RequestRefused("the old cluster still runs, so nothing was changed", detail=sign, hint=_COPY_OR_TAKE_OVER)
+    context.print_message(
+        "The old cluster shows no sign of life, but it may be idle and unreachable from here. If it still runs, use --copy: "
+        "the new one takes over its backups, subscriptions and alerts."
+    )
+    given = click.get_current_context().params
+    if prompt.on_terminal() and not (given["yes"] or given["dry_run"]):
+        prompt.confirm("Is the old cluster permanently gone?", _COPY_OR_TAKE_OVER)
+
+
+@contextmanager
+def _reading(source: Repository) -> Iterator[Ask]:
+    with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
+        for name, content in repository.files(source, Path(directory), {}).items():
+            Path(directory, name).write_text(content, encoding="utf-8")
+        yield partial(_ask, source, Path(directory))
 
 
 def _require_program(source: Repository, installed: str, major: int = 0) -> None:
@@ -153,9 +216,11 @@ class FromBackup(Origin):
         timeline: int | None,
         *,
         copy: bool,
+        take_over: bool,
     ) -> None:
         self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
         self._timeline = timeline
+        self._take_over = take_over
         self._continues = not copy and kinds.AS_OF not in source.options
         """Whether the new cluster writes to the repository. What it holds today may be damaged, or somebody else's."""
         self._chosen: origin.Origin
@@ -180,8 +245,10 @@ class FromBackup(Origin):
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
             wanted["scope"] = chosen.stored.notes.get("cluster") or wanted["scope"]
+        if not (text or self._copy or self._take_over):
+            _require_lost(context, self._repository)
         if self._continues:
-            context.print_message("The new cluster continues in this repository. If the old one still runs, use --copy.")
+            context.print_message("The new cluster continues in this repository.")
         if not text and host.free_space(wanted["data_dir"]) < backup.size:
             raise ConfigError(
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."

@@ -1,0 +1,151 @@
+"""Looks for evidence that the cluster which wrote a repository still runs. Changes nothing, there or anywhere else.
+
+A second cluster in its place would take its repository, its subscriptions' slots and its heartbeat. There are two kinds of
+evidence: a member answers at the address that the repository has for it, or the archive grows. Nothing proves the opposite:
+an idle cluster behind a firewall looks like a lost one. `histories` deals with what that can leave in the repository.
+"""
+
+import errno
+import socket
+from collections.abc import Callable, Collection
+from contextlib import closing, suppress
+from functools import partial
+from typing import NamedTuple
+
+from pgctl.backup import contents
+from pgctl.backup.contents import Archive
+from pgctl.backup.inventory import Ask
+from pgctl.backup.service import Service
+from pgctl.model import addresses, settings
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+from pgctl.model.values.pair import Address
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.net import Http, Tls, basic
+from pgctl.primitives.threads import Call
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.setup.configuration import REST_PORT
+from pgctl.setup.rotation import presented
+
+_ANSWER_WITHIN = Seconds(4.0)
+"""Linux takes three seconds to report that no host has an address."""
+_NEXT_SEGMENT_WITHIN = 65.0
+"""Seconds in which a cluster that writes anything archives again, by the archive_timeout of `backup enable`."""
+_NEXT_BUSY_SEGMENT_WITHIN = 10.0
+_LIST_EVERY = Seconds(2.0)
+
+
+class Finding(NamedTuple):
+    sign: str | None = None
+    """The evidence that the cluster runs."""
+    seems_gone: bool = False
+    """Whether connections were rejected, or another cluster answered. A firewall can reject them too."""
+
+
+class _Candidate(NamedTuple):
+    """A member as the repository knows it. An empty `scope` is not known."""
+
+    name: str
+    address: Address
+    scope: str
+    of_partner: bool = False
+
+
+def ask_members(stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()) -> Finding:
+    """Asks all members at once whether they run with one of these system identifiers. `besides` are API URLs to omit."""
+    candidates = [each for each in _candidates(stored) if each.address.api_url not in besides]
+    deadline = clock.now() + 3 * _ANSWER_WITHIN
+    calls = {each: Call(partial(_ask_member, each, stored, identifiers), "member") for each in candidates}
+    own = []
+    for candidate, call in calls.items():
+        finding = call.result() if call.ended.wait(max(0.0, deadline - clock.now())) else Finding()
+        if finding.sign:
+            return finding
+        if not candidate.of_partner:
+            own.append(finding)
+    return Finding(seems_gone=bool(own) and all(each.seems_gone for each in own))
+
+
+def _candidates(stored: Service) -> list[_Candidate]:
+    """Returns the members and their partner's. Earlier releases stored only the addresses that are in the settings."""
+    known, _ = settings.read(stored.settings)
+    members = stored.members or {
+        name: Address(f"https://{addresses.join(host, REST_PORT)}")
+        for name, host in (known.proxy.hosts if known.proxy else {}).items()
+    }
+    candidates = [_Candidate(name, address, stored.scope) for name, address in members.items()]
+    if pair := known.pair:
+        candidates += [_Candidate(name, address, pair.partner, of_partner=True) for name, address in pair.members.items()]
+    return candidates
+
+
+def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[str]) -> Finding:
+    """Asks the agent, or else the server: that may run without its agent, or have the only port that a firewall passes."""
+    seems_gone = False
+    try:
+        status = _read_status(candidate, stored)
+    except PgctlError as error:
+        seems_gone = getattr(error.__cause__, "errno", None) in (errno.ECONNREFUSED, errno.EHOSTUNREACH)
+    else:
+        if status.body:
+            return _judge(candidate, status, identifiers)
+    place = addresses.host_port(candidate.address.conn_url)
+    if place and stored.ca_certificate and not candidate.of_partner and _is_certified(place, stored.ca_certificate):
+        return Finding(f"the server of {candidate.name} answers at {addresses.join(*place)}")
+    return Finding(seems_gone=seems_gone)
+
+
+def _judge(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> Finding:
+    """Returns what an agent's answer shows. A standby cluster outlives its source, and counts only once it is promoted."""
+    scope = json_values.fields(status.body.get("patroni")).get("scope")
+    is_same = status.identifier in identifiers and candidate.scope in ("", scope)
+    if not is_same or (candidate.of_partner and not status.primary):
+        return Finding(seems_gone=True)
+    role = "the primary" if status.primary else "a member"
+    return Finding(f"{candidate.name} answers at {schema.endpoint(candidate.address.api_url, '')} as {role} of {scope}")
+
+
+def _read_status(candidate: _Candidate, stored: Service) -> PeerStatus:
+    """Anybody may have the address by now, so the password goes only to a host that the CA knows. Raises PgctlError."""
+    url = candidate.address.api_url
+    is_verified = bool(stored.ca_certificate) and url.startswith("https://")
+    reader = json_values.fields(stored.accounts.get("restapi.reader"))
+    login = basic(str(reader.get("username")), str(reader.get("password"))) if reader and is_verified else {}
+    with closing(Http(Tls(cacert_text=stored.ca_certificate, verify=is_verified, check_host=False))) as http:
+        response = http.request("GET", schema.endpoint(url, schema.STATUS), timeout=_ANSWER_WITHIN, headers=login)
+    return schema.read_status(candidate.name, response.text)
+
+
+def _is_certified(place: tuple[str, int], ca_certificate: str) -> bool:
+    """Returns whether a PostgreSQL server there has a certificate of this CA. No session is opened."""
+    with suppress(OSError, UnicodeError, PgctlError), socket.create_connection(place, _ANSWER_WITHIN) as plain:
+        plain.sendall(presented.POSTGRES)
+        if plain.recv(1) == b"S":
+            with Tls(cacert_text=ca_certificate, check_host=False).context().wrap_socket(plain):
+                return True
+    return False
+
+
+class ArchiveWatch:
+    """Notices WAL that is archived after its creation. That, and its method, raise PgctlError."""
+
+    def __init__(self, ask: Ask, archive: Archive, clock: Clock) -> None:
+        self._read = partial(contents.read_inventory, ask, archive, {})
+        self._clock = clock
+        inventory = self._read()
+        self._ends = set(inventory.files.ends)
+        archived_at = max(map(inventory.read_time, self._ends), default=0.0)
+        self._quiet_since = clock.now() - max(0.0, clock.wall() - archived_at)
+
+    def await_sign(self, members: Finding, announce: Callable[[float], None]) -> str | None:
+        """Returns the evidence, or None once the next segment is overdue. `announce` gets the seconds of a wait."""
+        deadline = self._quiet_since + (_NEXT_BUSY_SEGMENT_WITHIN if members.seems_gone else _NEXT_SEGMENT_WITHIN)
+        if (wait := deadline - self._clock.now()) > _LIST_EVERY:
+            announce(wait)
+        while not (new := set(self._read().files.ends) - self._ends):
+            if self._clock.now() >= deadline:
+                return None
+            self._clock.sleep(_LIST_EVERY)
+        return f"it has just archived the WAL segment {max(new)}"

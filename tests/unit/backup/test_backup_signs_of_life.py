@@ -1,0 +1,142 @@
+"""What shows that the cluster of a repository still runs, and what does not."""
+
+import json
+import socket
+import ssl
+import threading
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from pgctl.backup import service, signs_of_life
+from pgctl.backup.contents import Archive
+from pgctl.backup.service import Service
+from pgctl.backup.signs_of_life import ArchiveWatch, Finding
+from pgctl.config.layout import Layout
+from pgctl.model.values.pair import Address
+from pgctl.primitives.clock import SystemClock
+from pgctl.setup import ca, host
+from tests.unit.backup.fake_archive import FakeArchive, segment
+from tests.unit.dcs.manual_clock import ManualClock
+
+GONE = Finding(seems_gone=True)
+READER = {"restapi.reader": {"username": "reader", "password": "hush"}}
+
+
+@contextmanager
+def serving(answer):
+    """Yields the address of a server that calls `answer` with one connection."""
+
+    def serve():
+        with suppress(OSError), server.accept()[0] as connection:
+            answer(connection)
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        threading.Thread(target=serve, daemon=True).start()
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def agent(requests, tls=None, scope="prod", identifier="7", role="primary"):
+    body = json.dumps({"role": role, "database_system_identifier": identifier, "patroni": {"scope": scope}})
+
+    def answer(plain):
+        with tls.wrap_socket(plain, server_side=True) if tls else plain as connection:
+            requests.append(connection.recv(4096).decode().lower())
+            connection.sendall(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    return serving(answer)
+
+
+def new_ca(directory):
+    """Returns its certificate, and the TLS context of a member."""
+    directory.mkdir()
+    layout = Layout(str(directory))
+    host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "db1", "127.0.0.1")])
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(layout.certificate, layout.key)
+    return host.text_of(layout.ca_certificate), tls
+
+
+@pytest.fixture
+def closed_url():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"https://127.0.0.1:{reserved.getsockname()[1]}/patroni"
+
+
+def ask(address, certificate="", **options):
+    stored = Service({}, READER, certificate, scope="prod", members={"db1": address})
+    return signs_of_life.ask_members(service.unseal(service.seal(stored, "x"), "x"), ["7"], SystemClock(), **options)
+
+
+@pytest.mark.parametrize(
+    ("answer", "runs"),
+    [
+        ({}, True),
+        ({"role": "replica"}, True),
+        ({"identifier": "8"}, False),
+        ({"identifier": None}, False),
+        ({"scope": "test"}, False),
+    ],
+)
+def test_only_an_agent_of_that_cluster_counts(answer, runs):
+    requests = []
+    with agent(requests, **answer) as place:
+        finding = ask(Address(f"http://{place}/patroni"))
+    assert f"db1 answers at http://{place} " in finding.sign if runs else finding == GONE
+    assert "authorization" not in requests[0]
+
+
+@pytest.mark.parametrize("is_own_ca", [True, False])
+def test_a_copy_at_the_old_address_does_not_count_and_gets_no_password(tmp_path, closed_url, is_own_ca):
+    certificate, tls = new_ca(tmp_path / "own")
+    if not is_own_ca:
+        _, tls = new_ca(tmp_path / "other")
+    requests = []
+    with agent(requests, tls) as place:
+        assert bool(ask(Address(f"https://{place}/patroni"), certificate).sign) == is_own_ca
+    assert ("authorization" in "".join(requests)) == is_own_ca
+
+    def postgres(connection):
+        connection.recv(8)
+        connection.sendall(b"S")
+        tls.wrap_socket(connection, server_side=True).close()
+
+    with serving(postgres) as place:
+        finding = ask(Address(closed_url, f"postgres://{place}/postgres"), certificate)
+    assert finding == (Finding(f"the server of db1 answers at {place}") if is_own_ca else GONE)
+
+
+@pytest.mark.parametrize("role", ["primary", "standby_leader"])
+def test_the_partner_counts_once_it_is_promoted(role):
+    with agent([], scope="dr", role=role) as place:
+        pair = {"id": "p", "partner": "dr", "term": {"number": 1}, "members": {"dr1": {"api_url": f"http://{place}"}}}
+        finding = signs_of_life.ask_members(Service({"pair": pair}), ["7"], SystemClock())
+    assert bool(finding.sign) == (role == "primary")
+    assert not finding.seems_gone, "the cluster's own addresses are not known"
+
+
+def test_what_was_not_read_is_unknown(closed_url):
+    assert ask(Address(closed_url)) == GONE
+    assert ask(Address(closed_url), besides=[closed_url]) == Finding()
+    with serving(lambda connection: connection.recv(4096)) as place:
+        assert ask(Address(f"http://{place}/patroni")) == Finding()
+
+
+@pytest.mark.parametrize(
+    ("age", "members", "waited"), [(1, Finding(), 64), (2, GONE, 8), (70, Finding(), 0), (-3600, GONE, 10)]
+)
+def test_a_quiet_archive_is_watched_only_until_its_next_segment_is_overdue(age, members, waited):
+    clock = ManualClock()
+    began = clock.now()
+    watch = ArchiveWatch(FakeArchive({segment(1): int(clock.wall()) - age}), Archive("15-1", "7", ()), clock)
+    announced = []
+    assert watch.await_sign(members, announced.append) is None
+    assert clock.now() - began == sum(announced) == waited
+
+
+@pytest.mark.parametrize("new", [segment(2), segment(256), segment(2, timeline=2)])
+def test_an_archive_that_grows_is_a_sign(new):
+    archive = FakeArchive({segment(1): 99})
+    watch = ArchiveWatch(archive, Archive("15-1", "7", ()), ManualClock())
+    assert new in watch.await_sign(Finding(), lambda _: archive.times.update({new: 100}))
