@@ -2,6 +2,9 @@
 
 The recorded timeline is the service's. A later one that nobody has recorded may be a failover just before the loss, or a
 server that was promoted by mistake. It is followed only if no archived WAL is lost by that. Otherwise the operator chooses.
+
+The operator also chooses if a former owner has archived after it was replaced. A rebuild takes the repository in the belief
+that its cluster is lost, and such WAL disproves that.
 """
 
 import re
@@ -101,6 +104,12 @@ class Histories:
         """Describes each timeline with WAL and a higher number."""
         return tuple(self.describe(self.line(number)) for number in self._last if number > timeline)
 
+    def describe_others(self, line: TimelineHistory) -> tuple[str, ...]:
+        """Describes the timelines that somebody might expect instead: those of former owners, and higher ones."""
+        last_of_owner = {each.owner: each.timeline for each in self._records}
+        former = (self.line(number) for number in sorted(set(last_of_owner.values())) if number < line.timeline)
+        return (*(self.describe(each) for each in former if self.loses_wal(each, line)), *self.describe_after(line.timeline))
+
     def require(self, line: TimelineHistory) -> None:
         """Raises ServerError unless a rebuild would get all that a cluster with this history has archived."""
         chosen = self.choose()
@@ -115,7 +124,8 @@ class Histories:
         unrecorded = [self.line(number) for number in self._last if record is None or number > record.highest]
         recorded = [self.line(record.timeline)] if record is not None else []
         newest = (unrecorded or recorded or [TimelineHistory(1)])[-1]
-        rivals = [each for each in recorded if each != newest and not self._leads_to(each, newest)]
+        survivors = [each for each in self._outliving_their_replacement() if self.loses_wal(each, newest)]
+        rivals = survivors + [each for each in recorded if each != newest and not self._leads_to(each, newest)]
         rivals += [each for each in unrecorded[:-1] if self._is_rival(each, newest)]
         if rivals:
             possible = (*rivals, newest)
@@ -123,9 +133,20 @@ class Histories:
             raise Undecided(
                 "the repository has more than one history that may be the service's",
                 detail="; ".join(map(self.describe, possible)),
-                hint=f"Choose the one that your applications wrote to, with {choices}.",
+                hint=f"Choose the one that your applications wrote to, with {choices}. If its cluster runs, "
+                "`pgctl backup enable REPOSITORY --take-over` there records that choice.",
             )
         return newest
+
+    def _outliving_their_replacement(self) -> list[TimelineHistory]:
+        """Returns the timelines of former owners that got WAL after the last take-over. In a pair the term decides."""
+        claim = next((each for each in self._records if each.owner == self._records[-1].owner), None)
+        if claim is None:
+            return []
+        last_of_owner = {each.owner: each for each in self._records}
+        unpaired = {each.timeline for each in last_of_owner.values() if not claim.pair or each.pair != claim.pair}
+        former = (self.line(number) for number in self._last if number in unpaired and number < claim.timeline)
+        return [each for each in former if self._ended(each) >= self._read_time(claim.name)]
 
     def _leads_to(self, earlier: TimelineHistory, line: TimelineHistory) -> bool:
         return timelines.fork_point(line, earlier.timeline) is not None and not self.loses_wal(earlier, line)

@@ -54,7 +54,7 @@ class Inventory:
         self.top = frozenset(entries)
         """As `read_top` returns it."""
         self._histories = WalFiles.of(entries).histories
-        self._times = {name: entries[name] for name in self._histories}
+        self._times = dict(entries)
         self.directories = frozenset(name for name in entries if re.fullmatch("[0-9A-F]{16}", name))
         for name, bits in known.copy().items():
             if name not in self.directories or not bits:  # it has expired, or its first segment was on its way
@@ -109,5 +109,5 @@ class Inventory:
         return {match[1]: time for name, time in entries.items() if (match := re.fullmatch(SEGMENT, name))}
 
     def read_time(self, name: str) -> float:
-        """Returns when a segment or a history file was archived; 0 if it is gone."""
+        """Returns when a segment, a history file or a record was archived; 0 if it is gone."""
         return self._times[name] if name in self._times else self._list_segments(directory_of(name)).get(name, 0)

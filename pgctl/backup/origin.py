@@ -32,7 +32,7 @@ class Origin(NamedTuple):
     sealed: str = ""
     """The cluster's last settings, for `service.unseal`. Earlier releases stored none."""
     passed_over: tuple[str, ...] = ()
-    """Describes the timelines with higher numbers, which somebody might expect instead."""
+    """Describes the timelines that somebody might expect instead."""
 
     @property
     def until(self) -> float:
@@ -62,8 +62,8 @@ def choose(ask: Ask, to: datetime | None, label: str | None, timeline: int | Non
             ]
             if backups and (to is None or to.timestamp() <= found.until(period)):
                 sealed = next(reversed(service.annotations(archives).values()), "")
-                later = known.describe_after(found.line.timeline) if to is None else ()
-                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed, later)
+                others = known.describe_others(found.line) if to is None else ()
+                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed, others)
     if not periods and timeline is not None:
         raise PgctlError(f"timeline {timeline} cannot be restored", hint=_WITHOUT)
     if not periods:

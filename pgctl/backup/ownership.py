@@ -29,7 +29,7 @@ class Record(NamedTuple):
     pair: str
     """The id of the owner's pair, in which `term` counts; empty without a partner."""
     owner: str
-    """A random id, which is new each time that a cluster becomes the owner."""
+    """A random id, which is new each time that a cluster becomes the owner, or an operator confirms it as the owner."""
     cluster: str
 
     @property
@@ -63,7 +63,7 @@ def claimed(state: RepositoryState, last: Record | None, own: Record, digest: st
     settled = state._replace(take_over=state.take_over and not takes_over, displaced_by="")
     if last is None:
         return settled._replace(owner=state.owner or new_id)
-    if last.owner in (state.owner, state.former_owner):
+    if last.owner in (state.owner, state.former_owner) and not takes_over:
         return settled
     promoted_in_pair = own.pair != "" and own.pair == last.pair and own.term > last.term
     lost_its_dcs = not state.owner and not state.displaced_by and own.cluster == last.cluster

@@ -26,7 +26,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
 from pgctl.model import health, outside_links
-from pgctl.model.backup import INCREMENTAL, Ordinal
+from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import (
@@ -289,20 +289,13 @@ class FromBackup(Origin):
         return (make, *own, *first, systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
 
     def finish(self) -> None:
-        context, chosen = self._context, self._chosen
+        context = self._context
         cluster, text = self._wait(), host.required_text(hosts.LAYOUT.configuration)
         report = self._service.finish(self._directory, text)
         if not self._continues:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
-            enable.update(
-                context,
-                cluster.scope,
-                Ordinal.FIRST,
-                lambda state: state._replace(
-                    configuration=self._repository.digest, identifier=chosen.current, take_over=True, requested=INCREMENTAL
-                ),
-            )
+            enable.update(context, cluster.scope, Ordinal.FIRST, self._claiming)
         # Were the data and the DCS lost again, the agent would go back to this same backup.
         text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
@@ -313,6 +306,15 @@ class FromBackup(Origin):
             context.print_message(*host.required_text(path).splitlines())
         elif not self._continues:
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
+
+    def _claiming(self, state: RepositoryState) -> RepositoryState:
+        """Requests the repository and a backup. A second claim would count as a choice between two histories."""
+        return state._replace(
+            configuration=self._repository.digest,
+            identifier=self._chosen.current,
+            take_over=not state.owner,
+            requested=INCREMENTAL,
+        )
 
     def _wait(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""

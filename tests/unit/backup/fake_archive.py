@@ -13,7 +13,7 @@ class FakeArchive:
     """`times` has the segments and history files. `listed` gets each directory of segments that is asked for."""
 
     def __init__(self, times, records=()):
-        self.records = records
+        self.records = dict(records)
         self.times = dict(times)
         self.listed = []
         self.empty = set()
@@ -28,5 +28,5 @@ class FakeArchive:
             entries = {f"{name}-{'0' * 40}.zst": {"time": at} for name, at in self.times.items() if name[:16] == directory}
         else:
             entries = {name[:16]: {"time": at} for name, at in self.times.items()} | {name: {} for name in self.empty}
-            entries |= {name: {} for name in self.records}
+            entries |= {name: {"time": at} for name, at in self.records.items()}
         return [json.dumps({".": {"type": "path"}, **entries})]

@@ -43,6 +43,30 @@ def test_the_operator_chooses_between_two_possible_histories(wal, records, possi
         chosen(wal, [FAILOVER, OTHER_SITE], *records, timeline=9)
 
 
+REBUILT = Record(2, 2, 2, 0, "", "r", "prod")
+
+
+def test_a_cluster_that_archives_after_its_rebuild_is_a_possible_history():
+    with pytest.raises(Undecided) as raised:
+        chosen(STRAY, [FAILOVER], PROD, REBUILT)
+    assert "--timeline 1 or --timeline 2" in raised.value.hint
+    assert chosen(STRAY, [FAILOVER], PROD, REBUILT, PROD._replace(number=3, highest=2, owner="back")) == 1
+
+
+@pytest.mark.parametrize(
+    ("wal", "records"),
+    [
+        pytest.param([*SHARED, (1, 4), (2, 4)], [REBUILT], id="archived before the rebuild"),
+        pytest.param(STRAY, [REBUILT, REBUILT._replace(number=3, owner="confirmed")], id="confirmed"),
+        pytest.param(STRAY, [DR], id="promoted in a pair"),
+    ],
+)
+def test_the_wal_of_a_former_owner_is_never_left_out_silently(wal, records):
+    restored = origin.choose(asking(wal, [FAILOVER], records=[PROD, *records]), None, None)
+    (other,) = restored.passed_over
+    assert restored.found.line.timeline == 2 and other.startswith("timeline 1 (recorded by prod)")
+
+
 def test_a_failover_just_before_the_loss_needs_no_choice():
     assert chosen([*SHARED, (2, 4)], [FAILOVER], PROD) == 2, "not recorded yet"
     assert chosen(SHARED, [FAILOVER], PROD, DR) == 1, "no WAL yet"
@@ -75,6 +99,7 @@ FORMER = NEW._replace(owner="x")
         pytest.param(NEW, PROD._replace(timeline=2), PROD, None, id="lost DCS, and rebuilt elsewhere"),
         pytest.param(FORMER, PROD, PROD._replace(timeline=3), None, id="rebuilt elsewhere"),
         pytest.param(FORMER._replace(take_over=True), DR, PROD, "new", id="take-over"),
+        pytest.param(NEW._replace(owner="p", take_over=True), PROD, PROD, "new", id="confirmation"),
         pytest.param(FORMER._replace(take_over=True, configuration="other"), DR, PROD, None, id="move to another path"),
     ],
 )

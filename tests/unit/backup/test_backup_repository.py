@@ -120,7 +120,10 @@ SIZE = 1 << 24
 
 
 def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None, records=()):
-    """`segments` are (timeline, number), each archived at number * 100 + 50; a backup is (number, timeline)."""
+    """`segments` are (timeline, number), each archived at number * 100 + 50; a backup is (number, timeline).
+
+    A record is archived at its number * 250.
+    """
     rows = [
         {
             "label": f"{number}F",
@@ -141,7 +144,9 @@ def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None,
         if "repo-get" in words:
             return texts[words[-1].rpartition("/")[2]].splitlines()
         return (
-            [json.dumps([info])] if "info" in words else FakeArchive(wal, [each.name for each in records])(words, _seconds)
+            [json.dumps([info])]
+            if "info" in words
+            else FakeArchive(wal, {each.name: each.number * 250 for each in records})(words, _seconds)
         )
 
     return ask
