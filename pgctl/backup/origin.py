@@ -2,7 +2,7 @@
 
 import math
 import shlex
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import NamedTuple
 
@@ -18,6 +18,8 @@ METHOD = "from_backup"
 """The name of the bootstrap method that `pgctl setup` writes."""
 FORMER = ("patroni.dynamic.json", "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
+RECEIPT = "restored-with"
+"""The file in which the bootstrap method notes `Origin.options`. A later run of the command may have been given others."""
 _WITHOUT = "Without --timeline the service's own is restored."
 
 
@@ -33,6 +35,15 @@ class Origin(NamedTuple):
     """The cluster's last settings, for `service.unseal`. Earlier releases stored none."""
     passed_over: tuple[str, ...] = ()
     """Describes the timelines that somebody might expect instead."""
+    timeline: int | None = None
+    """The timeline that the operator has named."""
+
+    @property
+    def options(self) -> str:
+        """The options that decide which rows are restored."""
+        to = [f"--to {self.to.astimezone(UTC).isoformat()}"] if self.to else []
+        timeline = [f"--timeline {self.timeline}"] if self.timeline else []
+        return " ".join(to + timeline) or "neither --to nor --timeline"
 
     @property
     def until(self) -> float:
@@ -63,7 +74,7 @@ def choose(ask: Ask, to: datetime | None, label: str | None, timeline: int | Non
             if backups and (to is None or to.timestamp() <= found.until(period)):
                 sealed = next(reversed(service.annotations(archives).values()), "")
                 others = known.describe_others(found.line) if to is None else ()
-                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed, others)
+                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed, others, timeline)
     if not periods and timeline is not None:
         raise PgctlError(f"timeline {timeline} cannot be restored", hint=_WITHOUT)
     if not periods:
@@ -74,6 +85,15 @@ def choose(ask: Ask, to: datetime | None, label: str | None, timeline: int | Non
         detail=f"it can be {', and '.join(reversed(periods))}",
         hint="Without --to and --backup it is restored as far as possible.",
     )
+
+
+def mismatch(origin: Origin, identifier: str | None, receipt: str | None) -> str | None:
+    """Says why a cluster's data are not those of `origin`; None if they are. Earlier releases left no receipt."""
+    if identifier != origin.found.archive.identifier:
+        return f"their system identifier is {identifier}, and that of the backup is {origin.found.archive.identifier}"
+    if receipt and receipt.strip() != origin.options:
+        return f"an earlier run has restored them with {receipt.strip()}"
+    return None
 
 
 def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *, copy: bool = False) -> dict[str, object]:
@@ -95,6 +115,7 @@ def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *,
         "rm standby.signal",
         "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
         keep,
+        f"echo {shlex.quote(origin.options)} >{shlex.quote(str(directory / RECEIPT))}",
         *(f"touch pg_wal/{name}" for name in skipped),
     )
     recovery = {

@@ -141,6 +141,8 @@ class Needs(NamedTuple):
     is_first: bool = False
     """Whether it begins a cluster."""
     adopts: bool = False
+    may_adopt: bool = True
+    """False if the first member gets its data from a backup or another server."""
     ignored: tuple[str, ...] = ()
     """The values of --ignore."""
 

@@ -159,7 +159,7 @@ def _of_data(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
     if needs.is_first:
         advice.append("Or name another directory with --data-dir.")
-    if needs.is_first and data.has_server:
+    if needs.is_first and needs.may_adopt and data.has_server:
         start = "" if any(server.runs for server in servers) else "start it and "
         advice.append(f"To make that server the first member instead, {start}run `pgctl setup --adopt`.")
     commands = [*map(_turn_off, servers), "" if data.is_mount else _set_aside(data.path)]
@@ -182,10 +182,9 @@ def _of_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
     for server in in_the_way(host, needs):
         if server.used and server.data_dir != host.data.path:
             has_port = f"has port {server.port}" if server.runs else f"takes port {server.port} at the next boot"
-            instead = (
-                f" To make it the first member instead, {'' if server.runs else 'start it and '}run `pgctl setup --adopt`."
-                " With --port it stays as it is, and the new server gets another port."
-            )
+            start = "" if server.runs else "start it and "
+            adopt = f" To make it the first member instead, {start}run `pgctl setup --adopt`." if needs.may_adopt else ""
+            instead = f"{adopt} With --port it stays as it is, and the new server gets another port."
             advice = "That turns it off, and keeps its data." + (instead if needs.is_first and not needs.adopts else "")
             yield Obstacle(f"the server {server.name} {has_port}, and has databases of its own", _turn_off(server), advice)
 

@@ -300,6 +300,7 @@ def test_a_plain_server_moves_onto_pgctl(hosts):
     refused = db2.attempt(setup)
     assert refused.status == 1 and refused.output.count("password authentication failed") == 1
     db3.join(re.search(r"pgctl join .*", db2.run(f"echo moves >password && {setup}"))[0])
+    db2.refuses(setup.replace(old.address, db3.address), "does not follow")
     everywhere = ",".join(host.address for host in hosts)
     writer = Writer(hosts, "shop", f"postgresql://shop:secret@{everywhere}/shop?target_session_attrs=read-write")
     writer.await_writes()

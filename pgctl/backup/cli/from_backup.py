@@ -206,6 +206,7 @@ def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: flo
 
 class FromBackup(Origin):
     proxy_advice = INSTEAD
+    brings_data = True
 
     def __init__(
         self,
@@ -291,6 +292,10 @@ class FromBackup(Origin):
     def finish(self) -> None:
         context = self._context
         cluster, text = self._wait(), host.required_text(hosts.LAYOUT.configuration)
+        receipt = host.text_of(str(self._directory / origin.RECEIPT))
+        if why := origin.mismatch(self._chosen, cluster.known_identifier, receipt):
+            hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
+            raise PgctlError("the server does not have the data that were asked for", detail=why, hint=hint)
         report = self._service.finish(self._directory, text)
         if not self._continues:
             shutil.rmtree(self._directory, ignore_errors=True)
@@ -322,7 +327,7 @@ class FromBackup(Origin):
         while context.clock.now() - heard < _SILENT_FOR:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
                 cluster = context.read_cluster(journal=False)
-                if health.is_leading(cluster.leader_member):
+                if health.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster
                 for explanation in member_operations.explain(context, *cluster.members):
                     job = json_values.fields(explanation.get("job"))

@@ -108,6 +108,8 @@ def _bin_dir(version: int) -> str:
 class _Standby(Origin):
     """Both kinds ask their source in `member`, which only a first run calls, and note the answers for `configure`."""
 
+    brings_data = True
+
     def __init__(self, context: CommandContext, source: str, *, dry_run: bool) -> None:
         self._context = context
         self._source = source
@@ -147,6 +149,10 @@ class _Standby(Origin):
             text = yaml_edit.put(text, place, value)
         return text
 
+    def finish(self) -> None:
+        _, name = configuration.names(host.required_text(hosts.LAYOUT.configuration))
+        hosts.wait_until_up(self._context, name, must_stream=True)
+
 
 class OfCluster(_Standby):
     """The standby cluster of a pair. It gets the primary cluster's CA, passwords and settings."""
@@ -183,6 +189,8 @@ class OfCluster(_Standby):
         if self._earlier_file:
             hosts.wait_until_up(self._context, configuration.names(self._earlier_file)[1])
             pair_again.run(self._context, self._source, self._token)
+        else:
+            super().finish()
 
     def _take_files(self, member: Member) -> str:
         """Presents the token, and stores the CA and this host's certificate. Returns the other host's configuration."""
@@ -270,6 +278,14 @@ class OfServer(_Standby):
         self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")
         parameters = _parameters(dict(member.parameters), shown)
         return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._pg_hba(member.pg_hba))
+
+    def finish(self) -> None:
+        """A later run keeps the source of the first one, so it must not report success for another."""
+        super().finish()
+        followed = self._context.read_cluster(journal=False).settings.standby_cluster
+        if followed is None or (followed.host, followed.port or 5432) != self._place:
+            hint = "`pgctl show-config` has its source in standby_cluster. To start over, run `pgctl leave` first."
+            raise RequestRefused(f"this host has a cluster already, which does not follow {self._source}", hint=hint)
 
     def _pg_hba(self, lines: tuple[str, ...]) -> tuple[str, ...]:
         """Admits each role to each database, as names need not match here. With md5, SCRAM is used where a role has it."""

@@ -1,7 +1,7 @@
 """Collects the choices of `pgctl setup`, and changes nothing."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from typing import NamedTuple
 
@@ -37,7 +37,7 @@ class Wanted(NamedTuple):
     asynchronous: bool = False
 
 
-def choose(here: Host, wanted: Wanted, *, ask: bool) -> tuple[Member, Host, Needs]:
+def choose(here: Host, wanted: Wanted, *, ask: bool, may_adopt: bool) -> tuple[Member, Host, Needs]:
     """Returns the first member, the host with a server that is to be adopted, and what the member needs.
 
     Raises UsageError or ConfigError for an option that is wrong on any host.
@@ -50,7 +50,7 @@ def choose(here: Host, wanted: Wanted, *, ask: bool) -> tuple[Member, Host, Need
     address = _address(here, wanted.address, ask=ask)
     store = _store(wanted.store, wanted.scope) if wanted.store else None
     server = next((each for each in here.servers if each.port == wanted.port and each.used and each.runs), None)
-    if server is not None and ask and not wanted.adopt:
+    if server is not None and ask and may_adopt and not wanted.adopt:
         wanted = _adopt_or_port(server, wanted)
     bin_dir = next((path for path, major in here.binaries.items() if wanted.version in (None, major)), "")
     sized = defaults.parameters(here._replace(data_space=host.free_space(wanted.data_dir)), wanted.scope)
@@ -64,18 +64,28 @@ def choose(here: Host, wanted: Wanted, *, ask: bool) -> tuple[Member, Host, Need
         if wanted.version not in (None, survey.binaries(member.bin_dir).get(member.bin_dir)):
             hint = "Leave out --version; `pgctl upgrade` changes it later."
             raise UsageError(f"the server {here.adoptee.server.name} keeps its version", hint=hint)
-    return member, here, _needs(member)._replace(major=wanted.version or 0, adopts=wanted.adopt)
+    return member, here, _needs(member)._replace(major=wanted.version or 0, adopts=wanted.adopt, may_adopt=may_adopt)
 
 
-def resume(here: Host, text: str) -> tuple[Member, Host, Needs]:
+def resume(here: Host, text: str, *, may_adopt: bool) -> tuple[Member, Host, Needs]:
     """Returns the same as `choose`, from the configuration that an earlier run has written."""
     if not configuration.section(text, "postgresql"):
         raise ConfigError("this host is a witness", hint="Run this on a host that has a server.")
     member = read_member(text)
     own = (each for each in here.servers if each.data_dir == os.path.realpath(member.data_dir))
     is_on_its_own = any((each.runs or each.starts) and not each.supervisor for each in own)
-    adopts = member.superuser == plan.SUPERUSER_OF_ADOPTED and not here.is_member and is_on_its_own
+    adopts = may_adopt and member.superuser == plan.SUPERUSER_OF_ADOPTED and not here.is_member and is_on_its_own
     return member, survey.with_adoptee(here, member.port) if adopts else here, _needs(member)._replace(adopts=adopts)
+
+
+def require_same(member: Member, given: Mapping[str, object]) -> None:
+    """Raises UsageError if the `given` options ask for another cluster or server than an earlier run has made."""
+    hint = "To start over with other options, run `pgctl leave` first."
+    if given.get("scope", member.scope) != member.scope:
+        raise UsageError(f"this host belongs to the cluster {member.scope}, not to {given['scope']}", hint=hint)
+    is_adopted = member.superuser == plan.SUPERUSER_OF_ADOPTED and given.get("port", member.port) == member.port
+    if given.get("adopt") and not is_adopted:
+        raise UsageError(f"this host has a server of {member.scope} already, and cannot adopt another", hint=hint)
 
 
 def _needs(member: Member) -> Needs:

@@ -129,11 +129,12 @@ def etcd_answers(context: CommandContext, options: configuration.Section) -> Cal
     return Call("wait until etcd answers", lambda: etcd_members.await_quorum(options, context.clock))
 
 
-def wait_until_up(context: CommandContext, name: str) -> None:
+def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = False) -> None:
     """Waits until the member's server is the primary, or streams from it. Raises PgctlError.
 
     A clone or a replay may take any time while it advances. A clone that fails and begins again shows nothing new.
     A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
+    With `must_stream` it is not enough to be the leader, which in a standby cluster may receive nothing.
     """
     deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
     failure = ""
@@ -148,7 +149,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
             continue
         seen = member.state or ""
         context.print_progress("PostgreSQL", seen)
-        is_leader = seen == State.RUNNING and cluster.leader_name == name
+        is_leader = seen == State.RUNNING and cluster.leader_name == name and not must_stream
         is_up = is_leader or health.is_streaming(member) or health.catches_up_later(member)
         # The first member of a standby cluster streams before its agent has stored the cluster's settings.
         if is_up and cluster.config is not None:
@@ -170,8 +171,9 @@ def wait_until_up(context: CommandContext, name: str) -> None:
             reached.add(progress)
             deadline = context.clock.now() + _UP_WITHIN
         context.wait_for_change(cluster, _POLL_INTERVAL)
+    problem = "does not stream" if seen == State.RUNNING else "is not up"
     raise PgctlError(
-        f"PostgreSQL is not up after {_UP_WITHIN:.0f} s without progress",
+        f"PostgreSQL {problem} after {_UP_WITHIN:.0f} s without progress",
         detail=failure or seen or "its agent has not reported to the DCS",
         hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",

@@ -13,6 +13,8 @@ class Origin:
 
     proxy_advice = ""
     """Added to each obstacle of the proxies."""
+    brings_data = False
+    """Whether the data come from elsewhere, so that no server of this host may be adopted."""
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """May change the command's options, and changes nothing else. `text` is the configuration of an earlier run.
@@ -37,4 +39,4 @@ class Origin:
         return tuple(steps)
 
     def finish(self) -> None:
-        """Called once the agent runs."""
+        """Called once the agent runs. Raises PgctlError unless the cluster has the data that were asked for."""

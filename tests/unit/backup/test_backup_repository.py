@@ -204,3 +204,13 @@ def test_a_restored_cluster_takes_over_what_applications_need():
         "backup_retention": 9,
         "postgresql": {"parameters": {"work_mem": "9MB"}, "pg_hba": ["a"]},
     }
+
+
+def test_other_data_than_those_asked_for_are_noticed():
+    ask = asking([(1, 2), (1, 3)])
+    latest = origin.choose(ask, None, None)
+    earlier = origin.choose(ask, at(300), None)
+    assert origin.mismatch(latest, "7", f"{latest.options}\n") is None
+    assert origin.mismatch(latest, "7", None) is None
+    assert "system identifier is 8" in origin.mismatch(latest, "8", None)
+    assert "with --to 1970-01-01T00:05:00+00:00" in origin.mismatch(latest, "7", earlier.options)

@@ -20,7 +20,7 @@ from pgctl.setup import configuration, defaults, host, obstacles, placement, pla
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Obstacle
+from pgctl.setup.facts import Host, Needs, Obstacle
 from pgctl.setup.steps import Call, Step
 
 _MORE_HOSTS = 2
@@ -105,9 +105,7 @@ def setup(
 
     here = survey.read(hosts.LAYOUT, context.clock, etcd or "")
     all_proxies, of_origin = _ask_origin(origin, wanted, front, text)
-    member, here, needs = (
-        first_host.resume(here, text) if text else first_host.choose(here, first_host.Wanted(**wanted), ask=ask)
-    )
+    member, here, needs = _choose_member(here, wanted, text, origin, ask=ask)
     proxy = proxies.needed(context, all_proxies, is_member=here.is_member)
     needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=ignored)
     here = survey.complete(here, needs)
@@ -160,6 +158,21 @@ def _ask_origin(
     except ConfigError as error:
         return front, [Obstacle(str(error), advice=error.hint)]
     return origin.proxies(front), []
+
+
+def _choose_member(
+    here: Host, wanted: dict[str, Any], text: str | None, origin: Origin, *, ask: bool
+) -> tuple[Member, Host, Needs]:
+    """Returns what `first_host.choose` does, for a first or a later run. Raises UsageError, ConfigError."""
+    if not text:
+        return first_host.choose(here, first_host.Wanted(**wanted), ask=ask, may_adopt=not origin.brings_data)
+    member, here, needs = first_host.resume(here, text, may_adopt=not origin.brings_data)
+    source_of = click.get_current_context().get_parameter_source
+    given = {name: value for name, value in wanted.items() if source_of(name) is not click.core.ParameterSource.DEFAULT}
+    if origin.brings_data:  # a cluster that is paired again keeps its name, whichever the token's line suggests
+        given.pop("scope", None)
+    first_host.require_same(member, given)
+    return member, here, needs
 
 
 def _start(context: CommandContext, member: Member, text: str, steps: Sequence[Step], origin: Origin) -> None:
