@@ -2,10 +2,9 @@
 
 A second cluster in its place would take its repository, its subscriptions' slots and its heartbeat. There are two kinds of
 evidence: a member answers at the address that the repository has for it, or the archive grows. Nothing proves the opposite:
-an idle cluster behind a firewall looks like a lost one. `histories` deals with what that can leave in the repository.
+a quiet cluster behind a firewall looks like a lost one. `histories` deals with what that can leave in the repository.
 """
 
-import errno
 import socket
 from collections.abc import Callable, Collection
 from contextlib import closing, suppress
@@ -29,19 +28,12 @@ from pgctl.rest import schema
 from pgctl.setup.configuration import REST_PORT
 from pgctl.setup.rotation import presented
 
-_ANSWER_WITHIN = Seconds(4.0)
-"""Linux takes three seconds to report that no host has an address."""
+_ANSWER_WITHIN = Seconds(3.0)
 _NEXT_SEGMENT_WITHIN = 65.0
 """Seconds in which a cluster that writes anything archives again, by the archive_timeout of `backup enable`."""
-_NEXT_BUSY_SEGMENT_WITHIN = 10.0
+_LONGEST_WATCH = 16.0
+"""Seconds. After a real loss this is downtime, so a cluster that archives only once a minute can be missed."""
 _LIST_EVERY = Seconds(2.0)
-
-
-class Finding(NamedTuple):
-    sign: str | None = None
-    """The evidence that the cluster runs."""
-    seems_gone: bool = False
-    """Whether connections were rejected, or another cluster answered. A firewall can reject them too."""
 
 
 class _Candidate(NamedTuple):
@@ -53,19 +45,13 @@ class _Candidate(NamedTuple):
     of_partner: bool = False
 
 
-def ask_members(stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()) -> Finding:
-    """Asks all members at once whether they run with one of these system identifiers. `besides` are API URLs to omit."""
+def ask_members(stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()) -> str | None:
+    """Returns evidence that a member runs with one of these system identifiers. `besides` are API URLs to omit."""
     candidates = [each for each in _candidates(stored) if each.address.api_url not in besides]
     deadline = clock.now() + 3 * _ANSWER_WITHIN
-    calls = {each: Call(partial(_ask_member, each, stored, identifiers), "member") for each in candidates}
-    own = []
-    for candidate, call in calls.items():
-        finding = call.result() if call.ended.wait(max(0.0, deadline - clock.now())) else Finding()
-        if finding.sign:
-            return finding
-        if not candidate.of_partner:
-            own.append(finding)
-    return Finding(seems_gone=bool(own) and all(each.seems_gone for each in own))
+    calls = [Call(partial(_ask_member, each, stored, identifiers), "member") for each in candidates]
+    signs = (call.result() for call in calls if call.ended.wait(max(0.0, deadline - clock.now())))
+    return next(filter(None, signs), None)
 
 
 def _candidates(stored: Service) -> list[_Candidate]:
@@ -81,30 +67,26 @@ def _candidates(stored: Service) -> list[_Candidate]:
     return candidates
 
 
-def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[str]) -> Finding:
+def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[str]) -> str | None:
     """Asks the agent, or else the server: that may run without its agent, or have the only port that a firewall passes."""
-    seems_gone = False
-    try:
+    with suppress(PgctlError):
         status = _read_status(candidate, stored)
-    except PgctlError as error:
-        seems_gone = getattr(error.__cause__, "errno", None) in (errno.ECONNREFUSED, errno.EHOSTUNREACH)
-    else:
         if status.body:
             return _judge(candidate, status, identifiers)
     place = addresses.host_port(candidate.address.conn_url)
     if place and stored.ca_certificate and not candidate.of_partner and _is_certified(place, stored.ca_certificate):
-        return Finding(f"the server of {candidate.name} answers at {addresses.join(*place)}")
-    return Finding(seems_gone=seems_gone)
+        return f"the server of {candidate.name} answers at {addresses.join(*place)}"
+    return None
 
 
-def _judge(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> Finding:
+def _judge(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> str | None:
     """Returns what an agent's answer shows. A standby cluster outlives its source, and counts only once it is promoted."""
     scope = json_values.fields(status.body.get("patroni")).get("scope")
     is_same = status.identifier in identifiers and candidate.scope in ("", scope)
     if not is_same or (candidate.of_partner and not status.primary):
-        return Finding(seems_gone=True)
+        return None
     role = "the primary" if status.primary else "a member"
-    return Finding(f"{candidate.name} answers at {schema.endpoint(candidate.address.api_url, '')} as {role} of {scope}")
+    return f"{candidate.name} answers at {schema.endpoint(candidate.address.api_url, '')} as {role} of {scope}"
 
 
 def _read_status(candidate: _Candidate, stored: Service) -> PeerStatus:
@@ -137,15 +119,15 @@ class ArchiveWatch:
         inventory = self._read()
         self._ends = set(inventory.files.ends)
         archived_at = max(map(inventory.read_time, self._ends), default=0.0)
-        self._quiet_since = clock.now() - max(0.0, clock.wall() - archived_at)
+        overdue_in = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
+        self._deadline = clock.now() + min(overdue_in, _LONGEST_WATCH)
 
-    def await_sign(self, members: Finding, announce: Callable[[float], None]) -> str | None:
-        """Returns the evidence, or None once the next segment is overdue. `announce` gets the seconds of a wait."""
-        deadline = self._quiet_since + (_NEXT_BUSY_SEGMENT_WITHIN if members.seems_gone else _NEXT_SEGMENT_WITHIN)
-        if (wait := deadline - self._clock.now()) > _LIST_EVERY:
+    def await_sign(self, announce: Callable[[float], None]) -> str | None:
+        """Returns the evidence, or None if none comes in time. `announce` gets the seconds of a wait."""
+        if (wait := self._deadline - self._clock.now()) > _LIST_EVERY:
             announce(wait)
         while not (new := set(self._read().files.ends) - self._ends):
-            if self._clock.now() >= deadline:
+            if self._clock.now() >= self._deadline:
                 return None
             self._clock.sleep(_LIST_EVERY)
         return f"it has just archived the WAL segment {max(new)}"

@@ -109,7 +109,7 @@ def other_history(
         return known.describe(theirs)
     stored = service.last_known([archive], tool.repository.passphrase)
     own_urls = [each.api_url or "" for each in cluster.members]
-    sign = signs_of_life.ask_members(stored, [archive.identifier], tool.instance.clock, besides=own_urls).sign
+    sign = signs_of_life.ask_members(stored, [archive.identifier], tool.instance.clock, besides=own_urls)
     return sign and f"{known.describe(theirs)}, and {sign}"
 
 

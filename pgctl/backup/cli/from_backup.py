@@ -159,8 +159,8 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
         can_grow = bool(archives) and kinds.AS_OF not in source.options
         watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
         stored = service.last_known(archives, source.passphrase)
-        members = signs_of_life.ask_members(stored, [each.identifier for each in archives], context.clock)
-        return members.sign or (watch.await_sign(members, announce) if watch else None)
+        sign = signs_of_life.ask_members(stored, [each.identifier for each in archives], context.clock)
+        return sign or (watch.await_sign(announce) if watch else None)
 
 
 def _require_lost(context: CommandContext, source: Repository) -> None:
@@ -168,7 +168,7 @@ def _require_lost(context: CommandContext, source: Repository) -> None:
     if sign := find_sign_of_life(context, source):
         raise RequestRefused("the old cluster still runs, so nothing was changed", detail=sign, hint=_COPY_OR_TAKE_OVER)
     context.print_message(
-        "The old cluster shows no sign of life, but it may be idle and unreachable from here. If it still runs, use --copy: "
+        "The old cluster shows no sign of life, but it may only be unreachable from here. If it still runs, use --copy: "
         "the new one takes over its backups, subscriptions and alerts."
     )
     given = click.get_current_context().params

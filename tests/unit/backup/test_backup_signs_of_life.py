@@ -11,7 +11,7 @@ import pytest
 from pgctl.backup import service, signs_of_life
 from pgctl.backup.contents import Archive
 from pgctl.backup.service import Service
-from pgctl.backup.signs_of_life import ArchiveWatch, Finding
+from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.config.layout import Layout
 from pgctl.model.values.pair import Address
 from pgctl.primitives.clock import SystemClock
@@ -19,7 +19,6 @@ from pgctl.setup import ca, host
 from tests.unit.backup.fake_archive import FakeArchive, segment
 from tests.unit.dcs.manual_clock import ManualClock
 
-GONE = Finding(seems_gone=True)
 READER = {"restapi.reader": {"username": "reader", "password": "hush"}}
 
 
@@ -82,8 +81,8 @@ def ask(address, certificate="", **options):
 def test_only_an_agent_of_that_cluster_counts(answer, runs):
     requests = []
     with agent(requests, **answer) as place:
-        finding = ask(Address(f"http://{place}/patroni"))
-    assert f"db1 answers at http://{place} " in finding.sign if runs else finding == GONE
+        sign = ask(Address(f"http://{place}/patroni"))
+    assert f"db1 answers at http://{place} " in sign if runs else sign is None
     assert "authorization" not in requests[0]
 
 
@@ -94,7 +93,7 @@ def test_a_copy_at_the_old_address_does_not_count_and_gets_no_password(tmp_path,
         _, tls = new_ca(tmp_path / "other")
     requests = []
     with agent(requests, tls) as place:
-        assert bool(ask(Address(f"https://{place}/patroni"), certificate).sign) == is_own_ca
+        assert bool(ask(Address(f"https://{place}/patroni"), certificate)) == is_own_ca
     assert ("authorization" in "".join(requests)) == is_own_ca
 
     def postgres(connection):
@@ -103,35 +102,32 @@ def test_a_copy_at_the_old_address_does_not_count_and_gets_no_password(tmp_path,
         tls.wrap_socket(connection, server_side=True).close()
 
     with serving(postgres) as place:
-        finding = ask(Address(closed_url, f"postgres://{place}/postgres"), certificate)
-    assert finding == (Finding(f"the server of db1 answers at {place}") if is_own_ca else GONE)
+        sign = ask(Address(closed_url, f"postgres://{place}/postgres"), certificate)
+    assert sign == (f"the server of db1 answers at {place}" if is_own_ca else None)
 
 
 @pytest.mark.parametrize("role", ["primary", "standby_leader"])
 def test_the_partner_counts_once_it_is_promoted(role):
     with agent([], scope="dr", role=role) as place:
         pair = {"id": "p", "partner": "dr", "term": {"number": 1}, "members": {"dr1": {"api_url": f"http://{place}"}}}
-        finding = signs_of_life.ask_members(Service({"pair": pair}), ["7"], SystemClock())
-    assert bool(finding.sign) == (role == "primary")
-    assert not finding.seems_gone, "the cluster's own addresses are not known"
+        sign = signs_of_life.ask_members(Service({"pair": pair}), ["7"], SystemClock())
+    assert bool(sign) == (role == "primary")
 
 
-def test_what_was_not_read_is_unknown(closed_url):
-    assert ask(Address(closed_url)) == GONE
-    assert ask(Address(closed_url), besides=[closed_url]) == Finding()
-    with serving(lambda connection: connection.recv(4096)) as place:
-        assert ask(Address(f"http://{place}/patroni")) == Finding()
+def test_a_cluster_does_not_take_itself_for_another():
+    with agent([]) as place:
+        url = f"http://{place}/patroni"
+        assert ask(Address(url), besides=[url]) is None
+        assert ask(Address(url))
 
 
-@pytest.mark.parametrize(
-    ("age", "members", "waited"), [(1, Finding(), 64), (2, GONE, 8), (70, Finding(), 0), (-3600, GONE, 10)]
-)
-def test_a_quiet_archive_is_watched_only_until_its_next_segment_is_overdue(age, members, waited):
+@pytest.mark.parametrize(("age", "waited"), [(1, 16), (57, 8), (70, 0), (-3600, 16)])
+def test_a_quiet_archive_is_watched_briefly_and_only_after_recent_wal(age, waited):
     clock = ManualClock()
     began = clock.now()
     watch = ArchiveWatch(FakeArchive({segment(1): int(clock.wall()) - age}), Archive("15-1", "7", ()), clock)
     announced = []
-    assert watch.await_sign(members, announced.append) is None
+    assert watch.await_sign(announced.append) is None
     assert clock.now() - began == sum(announced) == waited
 
 
@@ -139,4 +135,4 @@ def test_a_quiet_archive_is_watched_only_until_its_next_segment_is_overdue(age, 
 def test_an_archive_that_grows_is_a_sign(new):
     archive = FakeArchive({segment(1): 99})
     watch = ArchiveWatch(archive, Archive("15-1", "7", ()), ManualClock())
-    assert new in watch.await_sign(Finding(), lambda _: archive.times.update({new: 100}))
+    assert new in watch.await_sign(lambda _: archive.times.update({new: 100}))
