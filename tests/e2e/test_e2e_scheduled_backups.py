@@ -132,7 +132,7 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
 
     in_pod, passphrase_file = repository.with_name("in-pod"), repository.with_name("passphrase")
     passphrase_file.write_text(passphrase)
-    backup(cluster, "bootstrap", repository, "--passphrase-file", passphrase_file, "--datadir", in_pod)
+    backup(cluster, "bootstrap", repository, "--passphrase-file", passphrase_file, "--datadir", in_pod, "--take-over")
     keys = re.search(r"--config=(\S+)/pgbackrest.conf", (in_pod / "postgresql.auto.conf").read_text())[1]
     shutil.rmtree(keys)
     assert [path.name for path in in_pod.glob("*.signal")] == ["recovery.signal"]
