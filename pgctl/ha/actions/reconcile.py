@@ -14,6 +14,7 @@ from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
@@ -56,7 +57,7 @@ Commits wait for synchronous standbys, and only the server knows soon that one o
 which decides.
 """
 _WHILE_ALONE = 0.15
-"""Seconds between two cycles of a new primary whose commits have only one copy, until a standby has connected."""
+"""Seconds between two cycles of a primary that was just promoted or started, until a standby has connected."""
 
 
 def publish(view: View) -> Effects:
@@ -116,7 +117,7 @@ def leading(view: ReadView) -> Plan:
         *reported,
         *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
-    expects_standby = synchronous and sync_candidates.expected(view)
+    expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).held is not None
     is_unsettled = sync.pending or sync.awaits or expects_standby or first_checkpoint.is_outstanding(view)
     watch = synchronous and not is_unsettled and only_positions(effects)
     wake_in = WATCH_EVERY if synchronous and not watch else None

@@ -13,6 +13,7 @@ from pgctl.ha.failover import failsafe, serving
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import sync
 from pgctl.model.events import Refused
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
@@ -83,6 +84,15 @@ def until(view: View, end: Instant) -> Refused | None:
     if accepted_at is None or refused_since - accepted_at > WIDEST:
         return Refused(least, None)
     return Refused(least, max(least, round(end - accepted_at, 3)))
+
+
+def lacks_standbys(view: View) -> bool:
+    """Returns whether the primary here runs, and its commits wait for synchronous standbys that have not connected."""
+    server = view.server
+    if server.phase is not Phase.PRIMARY or not server.queried or not sync.waits_for_standby(server.synchronous_commit):
+        return False
+    confirming = sum(sender.sync_state in ("sync", "quorum") for sender in server.senders)
+    return confirming < sync.standbys_needed(server.sync_names)
 
 
 def _so_far(view: View) -> Outage:

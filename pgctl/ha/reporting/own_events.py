@@ -25,6 +25,8 @@ from pgctl.primitives.units import Instant
 
 LONGEST = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
+_HELD_FOR = 5.0
+"""The event of a start waits so many seconds for commits to work. After that its downtime is only a lower bound."""
 
 
 class OpenEvent(NamedTuple):
@@ -34,10 +36,20 @@ class OpenEvent(NamedTuple):
     begun_at: Instant
 
 
+class HeldEvent(NamedTuple):
+    """The primary has started, but its downtime lasts until the synchronous standbys have connected."""
+
+    event: Event
+    started_at: Instant
+    waited_until: Instant
+    """Commits were last seen to wait then."""
+
+
 class OwnEvents(NamedTuple):
     open_event: OpenEvent | None = None
     recent_events: tuple[Event, ...] = ()
     """What this member did last, for its member key, oldest first."""
+    held: HeldEvent | None = None
 
 
 def observe(view: View) -> OwnEvents:
@@ -45,6 +57,8 @@ def observe(view: View) -> OwnEvents:
     found, own = view.recall(OwnEvents), view.cluster.member(view.me) if was_read(view) else None
     if own is not None and view.memory.published is None and not found.recent_events:
         found = found._replace(recent_events=own.recent_events)
+    if found.held is not None:
+        found = _release(view, found, found.held)
     for event in view.ended_requests:
         found = _add(found, event)
     return found if view.ended is None else _finish(view, view.ended, found)
@@ -156,7 +170,26 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     refused = leader_loss.narrowed(view, refused, at) if event.synchronous else refused
     event = event._replace(at=stamp(view, at), refused=refused, lost=ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
+    if event.what in ("start", "restart") and refused is not None and downtime.lacks_standbys(view):
+        return events._replace(open_event=None, held=HeldEvent(event, at, view.now))
     return _add(events._replace(open_event=None), event)
+
+
+def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
+    """Records the held event once commits work, with the time that they have waited."""
+    commits_wait = downtime.lacks_standbys(view)
+    if commits_wait:
+        held = held._replace(waited_until=view.now)
+        if view.job is None and view.since(held.started_at) < _HELD_FOR:
+            return events._replace(held=held)
+    assert held.event.refused is not None
+    least, most = held.event.refused
+    commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
+    least = round(least + held.waited_until - held.started_at, 3)
+    most = round(most + view.since(held.started_at), 3) if commits_work and most is not None else None
+    return _add(
+        events._replace(held=None), held.event._replace(at=stamp(view, held.waited_until), refused=Refused(least, most))
+    )
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:

@@ -24,7 +24,8 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, Postmaster, ServerState
+from pgctl.model.server import Phase, Postmaster, ServerState, WalSender
+from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import Step, UpgradePlan
@@ -369,3 +370,20 @@ def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:
         ("failover", "a"),
         ("failover", "b"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("at", "state", "refused"), [(101.5, "sync", Refused(1.3, 1.5)), (106.0, "async", Refused(6.0, None))]
+)
+def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connected(at, state, refused):
+    def observed(now, own, sync_state, job=None):
+        seen = view(now=now, memory=Memory().put(own, Outage(Instant(99.0), served=True)))
+        senders = (WalSender("", "a", None, "streaming", sync_state, 1),)
+        return own_events.observe(replace(seen, job=job, server=replace(seen.server, sync_names="a", senders=senders)))
+
+    restart = Restart(conf=ServerConfig(standby=False))
+    own = own_events.begin(view(), "lead.80", (StartJob(restart),), "asked")
+    own = observed(100.4, own, "async", JobState(restart, 99.5, True, True, cut_off=100.0, ended_at=100.3))
+    own = observed(101.3, own, "async")
+    assert own.recent_events == ()
+    assert [event.refused for event in observed(at, own, state).recent_events] == [refused]
