@@ -72,6 +72,8 @@ class CommandContext:
         self.output_format = Format.PRETTY
         self.sent_requests: list[str] = []
         """Descriptions of the requests that Ctrl-C can no longer cancel."""
+        self.withdrawal = ""
+        """The sentence that says after Ctrl-C how the last request can still be withdrawn."""
         self.not_begun = ""
         """The part of a request for several members that Ctrl-C would leave undone."""
         self.if_interrupted = ""

@@ -108,6 +108,8 @@ def _interrupted(context: CommandContext) -> ExitCode:
         messages.write_lines(sys.stderr, f"already requested, and carried out all the same: {line}")
     if context.not_begun:
         messages.write_lines(sys.stderr, f"not begun: {context.not_begun}")
+    if context.withdrawal:
+        messages.write_lines(sys.stderr, context.withdrawal)
     return ExitCode.FAILED
 
 

@@ -193,6 +193,8 @@ class Positions(NamedTuple):
     replay_timestamp: str | None = None
     replay_paused: bool = False
     timeline: int | None = None
+    stream_ended: bool = False
+    """No WAL receiver streams now. Only a cycle finds out what the standby does instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,4 +332,7 @@ class ServerState:
             return self
         # A standby may stream a later timeline than it replays.
         positions = positions._replace(timeline=max(positions.timeline or 0, self.timeline or 0) or None)
-        return replace(self, **{name: value for name, value in positions._asdict().items() if name != "start_time"})
+        newer = {name: value for name, value in positions._asdict().items() if name not in ("start_time", "stream_ended")}
+        if positions.stream_ended and self.replication_state == "streaming":
+            newer["replication_state"] = None
+        return replace(self, **newer)

@@ -6,7 +6,7 @@ to the DCS itself. A request that got no answer is never sent again.
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
@@ -124,6 +124,8 @@ class SwitchoverResult:
     detail: str = ""
     leader: str | None = None
     seconds: float | None = None
+    late: tuple[str, ...] = ()
+    """These members did not stream from the new leader in time."""
 
 
 @dataclass(slots=True)
@@ -325,7 +327,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
             if promoted:
                 late = [member for member in now.members if member.name in monitor.standbys(cluster, now)[1]]
                 remark = f", but these members do not stream from it yet: {missing}{member_operations.causes(context, late)}"
-                return _promoted(request.candidate, now, seconds, remark)
+                return replace(_promoted(request.candidate, now, seconds, remark), late=tuple(each.name for each in late))
             detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
         if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER and _explain_wait(context, now, following):

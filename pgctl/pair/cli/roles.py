@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import permission
+from pgctl.cli.operations import outcome, permission
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
 from pgctl.model import forecast, health
@@ -61,10 +61,11 @@ def switch(
     new = _await_primary(context, cluster, target, accepted, _SWITCH_WITHIN)
     follows = _await(context, cluster, _FOLLOWS_WITHIN, lambda _, now: _report_of(now, source).streams) is not None
     after = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
+    code = outcome.confirm(context, cluster) if follows else ExitCode.UNKNOWN
     losses = readiness.losses(old)
     loss = f"{' and '.join(losses)} were lost" if losses else "nothing was lost"
     detail = f"{new.member} is the primary on timeline {new.timeline}, {loss}, and {after}"
-    return _result(context, "switchover", target, "done", detail, ExitCode.DONE if follows else ExitCode.UNKNOWN)
+    return _result(context, "switchover", target, "done", detail, code)
 
 
 def _pair_with(cluster: Cluster, target: str) -> Pair:
@@ -121,7 +122,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
     if new.from_repository:
         context.print_message(new.from_repository)
-    return _result(context, "promotion", cluster.scope, "done", detail)
+    return _result(context, "promotion", cluster.scope, "done", detail, outcome.confirm(context, cluster))
 
 
 def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bool) -> None:

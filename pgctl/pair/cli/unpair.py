@@ -21,7 +21,8 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     """Forget the cluster at the other site.
 
     A primary cluster drops the slot of its standby cluster, and no longer asks that before it accepts writes. It also tells
-    the standby cluster, if that answers. A standby cluster stays one, without a partner.
+    the standby cluster, if that answers. A standby cluster stays one, without a partner. The command ends when the DCS
+    has the change. The agents apply it in their next cycle.
     """
     found = context.read_cluster(cluster)
     pair = found.settings.pair

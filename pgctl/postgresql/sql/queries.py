@@ -138,6 +138,7 @@ def positions(state: Mapping[str, Any]) -> Positions:
         replay_lsn=replayed,
         replay_timestamp=state["replayed_at"],
         replay_paused=bool(state["paused"]),
+        stream_ended=not state["receiver"] or state["receiver"][0] != "streaming",
     )
 
 

@@ -7,7 +7,7 @@ import click
 from pgctl.cli import options, session
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission
+from pgctl.cli.operations import forecast, outcome, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -83,6 +83,8 @@ def upgrade(
     --force agrees to that too.
 
     With --to the cluster gets a later major version. --check lists the blockers, and exits with status 1 if there are any.
+
+    The command ends when commits work and the standbys stream again.
     """
     if as_json:
         context.output_format = Format.JSON
@@ -220,7 +222,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     if plan.steps and not force and prompt.on_terminal():
         prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
     results = major_run.finish(context, cluster, login)
-    return context.print_output(member_operations.render(results))
+    return outcome.conclude(context, member_operations.render(results), cluster)
 
 
 def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
@@ -256,7 +258,7 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
         results += etcd.run(context, cluster)
     if changes_proxies and member_operations.exit_code(results) is ExitCode.DONE:
         proxies.turn_on(context, cluster.scope, changes)
-    return context.print_output(member_operations.render(results, already_printed=True))
+    return outcome.conclude(context, member_operations.render(results, already_printed=True), cluster)
 
 
 def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import outcome
 from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
@@ -76,11 +77,10 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             continue
         missing = major.missing(now)
         if plan.step == Step.DONE and not missing:
-            context.sent_requests.clear()
             context.print_message(*major.conclusion(now))
             for line in left_over:
                 context.warn(line)
-            return ExitCode.DONE
+            return outcome.confirm(context, now)
         if context.clock.now() >= deadline:
             context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
             return ExitCode.UNKNOWN
@@ -111,11 +111,10 @@ def follow_cancellation(context: CommandContext, before: Cluster) -> ExitCode:
             context.warn(f"stopped waiting for: {', '.join(sorted(major.missing(now))) or now.upgrade.step}")
             return ExitCode.UNKNOWN
         context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
-    context.sent_requests.clear()
     if now.upgrade.handed_over and now.upgrade.to == cancelled.to:
         raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
     context.print_message(f"{before.scope} runs as before.")
-    return ExitCode.DONE
+    return outcome.confirm(context, now)
 
 
 def _phases(now: Cluster, requested: UpgradePlan) -> Iterable[str]:

@@ -1,8 +1,7 @@
 """restart, reload, reinit, forget, pause, resume, flush, remove: what is ordered of whom, and how that ends."""
 
 import json
-import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
 import pytest
 from click.testing import CliRunner
@@ -33,13 +32,6 @@ def record_order(cluster: FakeCluster) -> list[str]:
     for name in ("a", "b", "c"):
         cluster.agent(name).answers["POST", "/restart"] = restarts(name)
     return order
-
-
-@pytest.fixture
-def silent() -> Iterator[str]:
-    """The URL of an agent that accepts connections and never answers."""
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        yield f"http://127.0.0.1:{server.getsockname()[1]}/patroni"
 
 
 # --- restart ----------------------------------------------------------------------------------------------------------
@@ -463,11 +455,15 @@ def test_forget_refuses_a_member_that_is_there(prod: FakeCluster) -> None:
 # --- pause and resume -------------------------------------------------------------------------------------------------
 
 
+BEGUN = "The agents are applying that now, and --wait waits for them."
+
+
 def test_pause_goes_to_the_leader(prod: FakeCluster) -> None:
     prod.agent("a").answers["PATCH", "/config"] = (200, {"pause": True})
     result = prod.run("pause")
     assert (
-        result.exit_code == 0 and result.stdout == "prod is paused. There is no automatic failover until `pgctl resume`.\n"
+        result.exit_code == 0
+        and result.stdout == f"prod is paused. There is no automatic failover until `pgctl resume`. {BEGUN}\n"
     )
     assert prod.agent("a").changes() == [("PATCH", "/config", {"pause": True})]
     assert not prod.agent("b").changes()
@@ -486,7 +482,9 @@ def test_resume_asks_an_agent_where_the_store_has_lost_the_settings(prod: FakeCl
     prod.member("b", pause=True)
     prod.agent("a").answers["PATCH", "/config"] = (200, {})
     result = prod.run("resume")
-    assert result.exit_code == 0 and result.stdout == "prod is resumed. Automatic failover is on again.\n", result.output
+    assert result.exit_code == 0 and result.stdout == f"prod is resumed. Automatic failover is on again. {BEGUN}\n", (
+        result.output
+    )
     assert prod.agent("a").changes() == [("PATCH", "/config", {"pause": None})]
     for name in ("a", "b", "c"):
         prod.agent(name).close()

@@ -216,6 +216,9 @@ def test_the_switchover_waits_until_a_restarted_standby_is_synchronous(prod, whi
     prod.put("sync", {"leader": "a"})
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     while_waiting(lambda: prod.put("sync", {"leader": "a", "sync_standby": "b"}))
+    confirming = [{"application_name": "a", "sync_state": "sync"}]
+    while_waiting(lambda: prod.agent("b").answers["GET", "/patroni"][1].update(replication=confirming))
+    while_waiting(lambda: prod.put("sync", {"leader": "b", "sync_standby": "a"}))
     assert "restarted as a standby" in prod.run("restart", "a", "--switchover", "--force").stdout
 
 

@@ -31,7 +31,8 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     """Forget a permanently lost member, and drop its replication slot.
 
     Without this command, the other servers keep the WAL that the member lacks for the time in `member_slots_ttl`. Stop its
-    agent and its server first: the command refuses a member that still runs.
+    agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
+    the member any more.
     """
     etcd, votes = context.own_etcd, own_hosts.votes()
     witnesses = votes.names(context, etcd) & set(words[-1:]) if etcd else set()

@@ -20,6 +20,8 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
 
     The agents send an alert on a failover, and when the verdict of `pgctl status` gets worse or recovers. To turn that on:
     pgctl edit-config -s notify.url=https://...
+
+    The command ends when the webhook or the program has accepted the test alert.
     """
     if not test:
         raise UsageError("the agents send alerts by themselves", hint="Add --test to have one sent now.")

@@ -14,8 +14,8 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
     """Turn automatic failover off (maintenance mode).
 
-    Until `pgctl resume`, servers are started, stopped and promoted only on request. The agents usually follow at once;
-    --wait waits for all of them.
+    Until `pgctl resume`, servers are started, stopped and promoted only on request. The command returns when the DCS has
+    the change. With --wait it ends when every agent has applied it.
     """
     return run(context, cluster, True, wait)
 
@@ -24,7 +24,10 @@ def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
 @options.cluster
 @options.wait
 def resume(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
-    """Turn automatic failover on again."""
+    """Turn automatic failover on again.
+
+    The command returns when the DCS has the change. With --wait it ends when every agent has applied it.
+    """
     return run(context, cluster, False, wait)
 
 
@@ -39,6 +42,8 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, action)
     late = _wait(context, cluster, paused) if wait else ()
     sentence = _describe(cluster.scope, paused=paused, already=already, remark=detail)
+    if not wait and not already:
+        sentence += " The agents are applying that now, and --wait waits for them."
     return context.print_output(render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late))
 
 

@@ -7,13 +7,14 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission
+from pgctl.cli.operations import forecast, outcome, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
 from pgctl.model import clone_plan
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import of_reinit, reinit_step
+from pgctl.model.health import is_streaming
 from pgctl.model.member import Member, nothing
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
@@ -68,6 +69,8 @@ def reinit(
     Use it for a standby that can no longer follow the leader. If the disk has space for both, the present data are kept
     until the clone works. A clone that cannot fit is refused. --force does not ask, and also cancels what the member's
     agent is doing now.
+
+    The command returns once the work has begun. With --wait it ends when the member streams and commits work.
     """
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
@@ -99,10 +102,27 @@ def reinit(
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
         ]
         final = member_operations.follow(context, started, lambda now, explained: compare(before[now.name], now, explained))
-        ended = [final.get(result.member, result) for result in results]
+        ended = _await_streams(context, cluster, [final.get(result.member, result) for result in results])
         worded = [each.worded(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
         return context.print_output(member_operations.render(worded))
     return context.print_output(member_operations.render([_only_started(result) for result in results]))
+
+
+def _await_streams(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> list[MemberResult]:
+    """Waits until the members that were cloned stream. If that is not seen, their outcome is unknown."""
+    cloned = [result.member for result in results if result.outcome is RequestOutcome.DONE]
+    if not cloned:
+        return list(results)
+    unseen = outcome.await_service(context, before, cloned)
+    now = context.read_cluster(before.scope) if unseen is None else before
+
+    def completed(result: MemberResult) -> MemberResult:
+        if unseen is not None:
+            text = f"has a new clone, but {unseen}"
+            return MemberResult(result.member, RequestOutcome.UNKNOWN, text, sentence=f"{result.member} {text}.")
+        return result._replace(text=f"{result.text} and streams") if is_streaming(now.member(result.member)) else result
+
+    return [completed(result) if result.member in cloned else result for result in results]
 
 
 def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> Plans:
@@ -195,8 +215,7 @@ def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) 
         failed = failure and now.state != "creating replica"
         return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
     if now.body.get("postmaster_start_time") != before.status.body.get("postmaster_start_time"):
-        streams = now.body.get("replication_state") == "streaming"
-        return RequestOutcome.DONE, "is reinitialized and streams" if streams else "is reinitialized"
+        return RequestOutcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
         return RequestOutcome.FAILED, f"{failure}; its data is as it was"
     return RequestOutcome.UNKNOWN, "has not begun yet"

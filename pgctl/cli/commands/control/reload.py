@@ -17,7 +17,8 @@ from pgctl.rest import operations
 def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
     """Make members read their configuration files again.
 
-    The named members, by default all, reload at the same time.
+    The named members, by default all, reload at the same time. The command ends when each has applied its file. A member
+    that runs Patroni has only begun by then.
     """
     cluster, names = target.read_target(context, words)
     members = target.select_members(cluster, names, role)

@@ -23,7 +23,8 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
     """Delete a cluster's keys from the DCS.
 
     Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again. With
-    --yes you must name the cluster. If it has a leader, you must also name that with --confirm-leader.
+    --yes you must name the cluster. If it has a leader, you must also name that with --confirm-leader. The command ends when
+    the DCS has deleted the keys.
     """
     if prompt.assumes_yes() and confirm is None:
         if cluster is None:

@@ -12,7 +12,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, permission, restart_risks
+from pgctl.cli.operations import forecast, leader_restart, outcome, permission, restart_risks
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import prompt, times
@@ -22,7 +22,8 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import Forecast, cautions, of_restart
-from pgctl.model.member import Member
+from pgctl.model.health import is_leading
+from pgctl.model.member import Member, Role, State
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Instant, Seconds, parse_duration, parse_seconds
 from pgctl.rest import operations, schema
@@ -75,6 +76,8 @@ def restart(
     not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
     went wrong or a member is down. If a server does not start with changed settings, its agent starts it with the former
     ones. No other server is then restarted for those settings, until you undo the change or give --insist.
+
+    The command ends when commits work and the standbys stream again.
     """
     at = times.parse(scheduled, context.local_time())
     wanted = RestartOptions(scheduled_at=at, **options)
@@ -100,7 +103,21 @@ def restart(
     else:
         _confirm(context, cluster, members, wanted, down)
     results = _restart(context, cluster, members, wanted)
-    return context.print_output(member_operations.render(results, already_printed=True))
+    output = member_operations.render(results, already_printed=True)
+    if output.code is ExitCode.DONE and at is None:
+        output = output._replace(code=_await_service(context, cluster, results))
+    return context.print_output(output)
+
+
+def _await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> ExitCode:
+    """Waits until the cluster serves again. One that was down does not come up by a restart of its standbys."""
+    names = {result.member for result in results if result.outcome is RequestOutcome.DONE}
+    restarted = [member for member in before.members if member.name in names]
+    leader = before.leader_member
+    had_leader = leader is not None and (is_leading(leader) or leader.state == State.RESTARTING)
+    if not had_leader and not any(member == leader or member.role == Role.PRIMARY for member in restarted):
+        return ExitCode.DONE
+    return outcome.confirm(context, before, [member.name for member in restarted if member.state != State.RUNNING])
 
 
 def _check_options(options: RestartOptions, now: datetime) -> None:

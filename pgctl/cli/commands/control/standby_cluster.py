@@ -8,7 +8,7 @@ import click
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, monitor
+from pgctl.cli.operations import forecast, monitor, outcome
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
@@ -48,7 +48,7 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
     """Make a whole cluster follow a primary elsewhere.
 
     Its own primary is stopped and comes back as the standby leader. The cluster accepts no writes until
-    `pgctl promote-cluster`.
+    `pgctl promote-cluster`. The command ends when the standby leader runs, and the other members stream from it.
 
     In a pair of clusters, name no primary. The command then withdraws an emergency promotion, as long as the other cluster
     has not learned of it.
@@ -73,7 +73,8 @@ def promote_cluster(
 
     In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
     answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
-    WAL that is missing here, or if the leader here has a hazard; --force skips these checks.
+    WAL that is missing here, or if the leader here has a hazard; --force skips these checks. It ends when commits work
+    and the standbys stream.
     """
     return run(
         context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force, allow_hazard=allow_hazard, dry_run=dry_run
@@ -120,7 +121,8 @@ def run(
     if promotes:
         other_site.remote().finish(context, now)
     detail = f"{now.leader_name} is the {change.leader_title} after {seconds}"
-    return context.print_output(render(now, change, "done", f"{detail}, {remark}" if remark else detail))
+    output = render(now, change, "done", f"{detail}, {remark}" if remark else detail)
+    return outcome.conclude(context, output, now)
 
 
 def check_possible(cluster: Cluster, change: RoleChange) -> None:

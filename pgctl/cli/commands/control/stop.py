@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
+from pgctl.cli.operations import forecast, outcome
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
@@ -20,8 +20,6 @@ from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
 from pgctl.rest.operations import Restart
 
-_STREAM_WITHIN = 60.0
-
 
 @options.command("stop")
 @options.cluster
@@ -30,7 +28,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     """Stop all servers, without a failover.
 
     The primary stops first, so that the standbys get all of its WAL. The agents keep running, in maintenance mode. The
-    servers stay down until `pgctl start`, also if their hosts reboot.
+    servers stay down until `pgctl start`, also if their hosts reboot. The command ends when every server has stopped.
     """
     context.require_dcs()
     found = context.read_cluster(cluster)
@@ -59,7 +57,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     """Start all servers after `stop`, with the same primary.
 
     Then the command turns automatic failover on again. If the primary's host is missing, automatic failover stays off. Run
-    `pgctl resume` in that case, to let a standby take over.
+    `pgctl resume` in that case, to let a standby take over. The command ends when commits work and the standbys stream.
     """
     context.require_dcs()
     found = context.read_cluster(cluster)
@@ -72,8 +70,9 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     if found.settings.pause:
         _await_leader(context, found, results)
         _set_pause(context, context.read_cluster(found.scope), False)
-        names = [result.member for result in results if result.outcome in SUCCESSFUL]
-        context.read_until(found.scope, context.deadline(_STREAM_WITHIN), lambda now: health.complete(now, names), 1.0)
+    code = member_operations.exit_code(results)
+    if code is ExitCode.DONE:
+        code = outcome.confirm(context, found, [result.member for result in results])
     context.warn(*health.problems(context.read_cluster(found.scope)))
     asked = {result.member for result in results}
     rest = [
@@ -83,7 +82,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
         for member in found.members
         if member.name not in asked
     ]
-    return context.print_output(member_operations.render([*results, *rest]))
+    return context.print_output(member_operations.render([*results, *rest])._replace(code=code))
 
 
 def _check(context: CommandContext, cluster: Cluster) -> None:

@@ -4,7 +4,7 @@ import click
 
 from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission
+from pgctl.cli.operations import forecast, outcome, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover import SwitchoverResult
@@ -58,8 +58,8 @@ def switchover(
     """Make another member the leader, without losing data.
 
     MEMBER is the new leader: `pgctl switchover db3` is the same as `pgctl switchover --candidate db3`. The leader's server
-    is stopped first, and the new leader receives all of its WAL before it is promoted. The command ends when all standbys
-    stream again. It fails if another member than the named one was promoted.
+    is stopped first, and the new leader receives all of its WAL before it is promoted. The command ends when commits work
+    and all standbys stream again. It fails if another member than the named one was promoted.
     """
     at = times.parse(scheduled, context.local_time())
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
@@ -94,7 +94,7 @@ def failover(
     """Promote a member even if data may be lost.
 
     Use it in a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
-    has not received are lost. If a leader still runs, its server is stopped first.
+    has not received are lost. If a leader still runs, its server is stopped first. The command ends when commits work.
     """
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
     return _request(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
@@ -145,7 +145,14 @@ def _request(
         )
     context.sent_requests.append(f"{action} of {cluster.scope}{at}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
-    return context.print_output(render(cluster.scope, action, request, result))
+    output = render(cluster.scope, action, request, result)
+    if result.result == "done":
+        # After a failover the former primary may need a rewind or a clone, which is not part of the result.
+        is_incomplete = request.switchover and any(statuses[name].body for name in result.late if name in statuses)
+        followers = tuple(member for member in cluster.members if member.name not in result.late)
+        code = ExitCode.UNKNOWN if is_incomplete else outcome.confirm(context, cluster._replace(members=followers))
+        output = output._replace(code=code)
+    return context.print_output(output)
 
 
 def render(scope: str, action: str, request: FailoverRequest, result: SwitchoverResult) -> CommandOutput:

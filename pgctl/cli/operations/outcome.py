@@ -1,0 +1,142 @@
+"""This module waits until a cluster serves again after a command has stopped, started or promoted servers.
+
+An agent answers when its own server runs. The standbys have yet to connect then, and commits may wait for them. So the
+command reads the cluster as `pgctl status` does, until it sees its result. What was wrong before is not waited for.
+"""
+
+import math
+from collections.abc import Collection
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import survey
+from pgctl.cli.output.formats import CommandOutput
+from pgctl.model import health, lsn, quotes, sync, sync_eligibility
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.verdict import judge
+from pgctl.verdict.reading import Reading
+
+WITHOUT_PROGRESS = 60.0
+"""The command gives up when no standby has come closer to the leader for so many seconds."""
+_REPORTED_WITHIN = 5.0
+"""The members have so many seconds, and two `loop_wait`, to publish what they have answered."""
+_POLL_INTERVAL = 0.25
+_TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
+"""These checks have findings for a moment after a server has started."""
+
+
+def conclude(context: CommandContext, output: CommandOutput, before: Cluster, started: Collection[str] = ()) -> ExitCode:
+    """Prints a command's result and returns its exit code. A success is first confirmed."""
+    if output.code is ExitCode.DONE:
+        output = output._replace(code=confirm(context, before, started))
+    return context.print_output(output)
+
+
+def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> ExitCode:
+    """Waits as `await_service` does, warns of what it has not seen, and returns the command's exit code."""
+    unseen = await_service(context, before, started)
+    if unseen is None:
+        return ExitCode.DONE
+    context.warn(f"the command stopped waiting for its result: {unseen}. `pgctl status` says more.")
+    return ExitCode.UNKNOWN
+
+
+def await_service(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> str | None:
+    """Returns None once commits work and the standbys stream, or else what is missing when the time is up.
+
+    It waits for the members that were in service `before`, and for those in `started`. After that it waits a little for the
+    findings that the change has caused, and only warns of those that remain.
+    """
+    context.withdrawal = ""
+    deadline = context.deadline(WITHOUT_PROGRESS)
+    reported_by = math.inf
+    least_lags: dict[str, int] = {}
+    while True:
+        try:
+            cluster = context.read_cluster(before.scope)
+        except StoreUnreachable as error:
+            if context.clock.now() >= deadline:
+                return f"the DCS does not answer ({error})"
+            context.clock.sleep(context.time_left(deadline, _POLL_INTERVAL))
+            continue
+        reading = survey.with_answers(context, cluster)
+        unseen = missing(before, cluster, reading, started)
+        remaining = [unseen] if unseen else aftermath(before, cluster, reading, started)
+        if unseen is None:
+            reported_by = min(reported_by, context.deadline(2 * cluster.settings.loop_wait + _REPORTED_WITHIN))
+            if not remaining or context.clock.now() >= reported_by:
+                context.warn(*remaining)
+                return None
+        lags = _replay_lags(cluster, reading)
+        if gains := {name: lag for name, lag in lags.items() if lag < least_lags.get(name, math.inf)}:
+            least_lags |= gains
+            deadline = context.deadline(WITHOUT_PROGRESS)
+        if unseen is not None and context.clock.now() >= deadline:
+            return unseen
+        context.print_status(f"waiting, because {remaining[0]}")
+        context.wait_for_change(cluster, _POLL_INTERVAL)
+
+
+def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
+    """Returns why the cluster does not serve as it should after the command, or None if it does."""
+    if not health.is_leading(now.leader_member):
+        return f"the server of {now.leader_name} does not serve" if now.leader else "there is no leader"
+    writes = judge.writes(reading)
+    if not writes.work and now.settings.standby_cluster is None:
+        return writes.why
+    in_service = {each.name for each in before.members if health.is_streaming(each) or health.is_leading(each)}
+    late = [f"{name} is unreachable" for name in started if now.member(name) is None]
+    for member in now.members:
+        is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
+        if is_awaited and _should_stream(now, member) and not _streams(reading, member):
+            said = quotes.of(reading.by_name[member.name], quotes.Subject.SERVER)
+            late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
+    return "; ".join(late) or None
+
+
+def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
+    """Returns the problems that the command has caused, and that should pass by themselves."""
+    earlier = judge.judge(Reading(before.scope, reading.now, before)).needs_person
+    known = {finding.problem for finding in earlier if finding.member not in started}
+    findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
+    problems = [each.problem for each in findings if not each.member or _answers(reading, each.member)]
+    new = [problem for problem in problems if problem not in known]
+    return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(now) else new
+
+
+def _answers(reading: Reading, name: str) -> bool:
+    return name in reading.by_name and bool(reading.by_name[name].body)
+
+
+def _should_stream(cluster: Cluster, member: Member) -> bool:
+    is_standby = member.name != cluster.leader_name and not cluster.upgrade.apart(member.name)
+    return is_standby and not member.tags.nostream and not health.catches_up_later(member)
+
+
+def _streams(reading: Reading, member: Member) -> bool:
+    """Goes by the member's own answer. An early Patroni 3 does not say it there, so its upstream's answer counts too."""
+    own = reading.by_name[member.name]
+    if not own.body:
+        return health.is_streaming(member)
+    if "replication_state" in own.body or not own.patroni:
+        return own.body.get("replication_state") == "streaming"
+    senders = (row for answer in reading.answers for row in json_values.rows(answer.body.get("replication")))
+    receivers = (str(row.get("application_name")) for row in senders if row.get("state") == "streaming")
+    return any(sync.is_shown_as(member.name, receiver) for receiver in receivers)
+
+
+def _lacks_synchronous_standby(cluster: Cluster) -> bool:
+    """Returns whether the leader has yet to make a standby synchronous. Until it has, no failover is possible."""
+    if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
+        return False
+    streaming = (member for member in cluster.members if health.is_streaming(member))
+    able = [member.name for member in streaming if sync_eligibility.obstacle(cluster, member) is None]
+    is_listed = cluster.sync.leads(cluster.leader.name) and any(map(cluster.sync.is_standby, able))
+    return bool(able) and not is_listed
+
+
+def _replay_lags(cluster: Cluster, reading: Reading) -> dict[str, int]:
+    """Returns how many bytes each standby has yet to replay."""
+    return {answer.name: lsn.lag(cluster.status.optime, answer.replayed) for answer in reading.answers if answer.replayed}

@@ -1,0 +1,66 @@
+"""A command exits with 0 only when it has seen the cluster serve again."""
+
+import pytest
+
+from pgctl.cli.operations import outcome
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+
+
+def on_request(prod, name, path, effect):
+    prod.agent(name).answers["POST", path] = lambda _: (effect(), (200, "done"))[1]
+
+
+def status_of(prod, name):
+    return prod.agent(name).answers["GET", "/patroni"][1]
+
+
+def test_restart_waits_for_commits_then_for_the_standbys_and_then_for_their_keys(prod, while_waiting):
+    prod.put("config", {"synchronous_mode": True})
+    prod.put("sync", {"leader": "a", "sync_standby": "b"})
+    on_request(prod, "a", "/restart", lambda: prod.member("c", replication_state=None))
+    while_waiting(
+        lambda: status_of(prod, "a").update(replication=[{"application_name": "b", "sync_state": "sync"}]),
+        lambda: status_of(prod, "c").update(replication_state="streaming"),
+        lambda: prod.member("c"),
+    )
+    result = prod.run("restart", "a", "--force")
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert prod.run("status").exit_code == 0
+
+
+def test_commits_that_keep_waiting_are_no_success(prod, impatient):
+    prod.put("config", {"synchronous_mode": True, "synchronous_mode_strict": True})
+    on_request(prod, "a", "/restart", lambda: None)
+    result = prod.run("restart", "a", "--force")
+    assert result.exit_code == 3 and "commits wait for a synchronous standby" in result.stderr
+
+
+def test_a_standby_that_does_not_come_back_is_no_success(prod, impatient):
+    on_request(prod, "b", "/restart", lambda: prod.member("b", replication_state=None))
+    result = prod.run("restart", "b", "--force")
+    assert result.exit_code == 3 and "b does not stream" in result.stderr
+
+
+def test_what_was_wrong_before_is_not_waited_for(prod, while_waiting):
+    prod.member("c", replication_state=None)
+    on_request(prod, "b", "/restart", lambda: None)
+    while_waiting(lambda: 1 / 0)
+    assert prod.run("restart", "b", "--force").exit_code == 0
+
+
+@pytest.mark.parametrize(("tags", "code", "said"), [({}, 3, "b does not stream"), ({"nostream": True}, 0, "reinitialized.")])
+def test_a_clone_must_stream_unless_it_is_meant_not_to(prod, impatient, tags, code, said):
+    prod.member("b", replication_state=None, tags=tags)
+    on_request(prod, "b", "/reinitialize", lambda: status_of(prod, "b").update(postmaster_start_time="later"))
+    result = prod.run("reinit", "b", "--force", "--wait")
+    assert result.exit_code == code and said in result.stdout
+
+
+def test_start_is_no_success_while_the_primary_is_down(prod, impatient):
+    prod.member("a", "primary", state="crashed")
+    result = prod.run("start")
+    assert result.exit_code == 3 and "the server of a does not serve" in result.stderr
