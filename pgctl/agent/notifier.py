@@ -1,7 +1,6 @@
 """Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
 
 import logging
-import re
 from contextlib import closing
 
 from pgctl.agent.api import overview
@@ -24,7 +23,6 @@ from pgctl.verdict.reading import Reading, own_fields
 log = logging.getLogger(__name__)
 
 POLL_EVERY = 5.0
-_URL = r"(?<=://)\S+"
 _ANSWER_WITHIN = Seconds(1.0)
 _DELIVER_WITHIN = Seconds(10.0)
 
@@ -145,7 +143,7 @@ class Notifier:
         done = instance.run_script(words, instance.after(_DELIVER_WITHIN))
         outcome = f"{words[0]} exited with status {done.status}"
         if not done.ok:
-            raise PgctlError(outcome, detail=quoting.of_program(re.sub(_URL, quoting.HIDDEN, line) for line in done.lines))
+            raise PgctlError(outcome, detail=quoting.of_program(map(quoting.without_urls, done.lines)))
         return outcome
 
     def _request(self, what: str, url: str, body: bytes | None = None) -> str:

@@ -1,6 +1,5 @@
 """The document in which an agent passes a reading of the DCS on to the holder of an access file. Pure."""
 
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.dcs import keys
@@ -8,16 +7,15 @@ from pgctl.dcs.store import Item, Snapshot
 from pgctl.model import backup
 from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.values import json_values, program_settings
+from pgctl.model.documents import member as member_document
+from pgctl.model.values import json_values, secret_settings
 from pgctl.model.values.etcd_status import EtcdStatus
 
 _AS_STORED = frozenset({
     keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
-    keys.EVENTS, keys.PROMOTION, keys.UPGRADE,
+    keys.PROMOTION, keys.UPGRADE,
 })  # fmt: skip
-"""The keys without secrets, besides those of members. A new key is not passed on until it is listed."""
-_HIDDEN_URL = "https://hidden.invalid"
-"""Stands for a secret URL. With anything but a URL the settings would be read as faulty."""
+"""The keys without secrets. A new key is not passed on until it is listed."""
 
 
 class RelayedReading(NamedTuple):
@@ -74,19 +72,26 @@ def _public_value(key: str, value: str) -> str | None:
         config = cluster_documents.read_config(value)
         if config is None:
             return "unreadable"
-        return cluster_documents.write_config(_without_passwords(program_settings.without_secrets(config, _HIDDEN_URL)))
+        return cluster_documents.write_config(secret_settings.for_access_files(config))
     if key == keys.BACKUP:
         repositories = (each._replace(configuration="", proposed="") for each in backup.read(value))
         return json_values.dump(backup.to_mapping(backup.BackupState(*repositories)))
-    return value if key in _AS_STORED or keys.member_name(key) else None
+    if key == keys.EVENTS:
+        return _public_events(value)
+    if name := keys.member_name(key):
+        return _public_member(name, value)
+    return value if key in _AS_STORED else None
 
 
-def _without_passwords(section: Mapping[str, object]) -> dict[str, object]:
-    """Hides the passwords that an operator has put among the settings. pgctl itself stores none there."""
-    shown = dict(section)
-    for name, value in section.items():
-        if isinstance(value, Mapping):
-            shown[name] = _without_passwords(value)
-        elif name.endswith("password"):
-            shown[name] = program_settings.HIDDEN
-    return shown
+def _public_events(text: str) -> str:
+    """Leaves out the hash of the settings, against which guesses at a hidden password could be checked."""
+    document = json_values.fields(json_values.load(text))
+    seen = json_values.fields(document.get("seen"))
+    return json_values.dump({**document, "seen": {**seen, "config": ""}}) if seen else text
+
+
+def _public_member(name: str, text: str) -> str:
+    """Hides the secrets that wait for a restart, which Patroni and earlier releases write into their keys."""
+    field = "pending_restart_reason"
+    reasons = member_document.to_mapping(member_document.read_member(name, text)).get(field)
+    return json_values.dump({**json_values.fields(json_values.load(text)), field: reasons}) if reasons else text

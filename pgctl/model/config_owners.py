@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 
 from pgctl.model import settings
-from pgctl.model.values import json_values, merge
+from pgctl.model.values import json_values, merge, secret_settings
 from pgctl.model.values.pair import OWN_SETTINGS, Pair, Step
 from pgctl.primitives.errors import RequestRefused
 
@@ -38,7 +38,12 @@ def kind_of_patch(patch: Document) -> Change:
 
 
 def permitted(stored: Document | None, wanted: Document, change: Change) -> Document:
-    """Returns the document to write in the place of `stored`. Raises RequestRefused if it changes another owner's key."""
+    """Returns the document to write in the place of `stored`.
+
+    Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
+    """
+    if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # pgctl itself never starts from hidden settings
+        wanted = secret_settings.restore(wanted, stored or {})
     if stored is None or change is Change.PROTOCOL:
         return wanted
     role = {key: stored[key] for key in _ROLE if key in stored}

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from pgctl.model.values import json_values
-from pgctl.primitives import units
+from pgctl.primitives import quoting, units
 
 MAX_EVENTS = 200
 MAX_BYTES = 32 * 1024
@@ -132,7 +132,7 @@ def changes(before: Mapping[str, object], after: Mapping[str, object], path: str
         if isinstance(old, Mapping) or isinstance(new, Mapping):
             inner = [value if isinstance(value, Mapping) else {} for value in (old, new)]
             names += changes(inner[0], inner[1], f"{name}.") or (name,)
-        elif all(isinstance(value, int | float | None) for value in (old, new)):
+        elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.names_secret(key):
             names.append(f"{name} {_value(old)} -> {_value(new)}")
         else:
             names.append(name)

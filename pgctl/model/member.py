@@ -3,7 +3,6 @@
 This information may be out of date.
 """
 
-import re
 from collections.abc import Mapping
 from enum import StrEnum
 from functools import lru_cache
@@ -14,6 +13,7 @@ from pgctl.model.events import Event
 from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
 from pgctl.model.upgrade import UpgradeProgress
+from pgctl.primitives import quoting
 
 MemberName = NewType("MemberName", str)
 
@@ -92,6 +92,10 @@ class PendingParameter(NamedTuple):
     waits: bool = False
     """A lowered limit that a standby cannot have until it has replayed the same change of its primary."""
 
+    def without_secrets(self) -> "PendingParameter":
+        """Returns it as it may be published."""
+        return self._replace(old=quoting.of_setting(self.name, self.old), new=quoting.of_setting(self.name, self.new))
+
 
 class FailedStart(NamedTuple):
     """A change that a server did not start with, so that it has the former values. An empty value was not configured."""
@@ -107,9 +111,6 @@ class FailedStart(NamedTuple):
         return f"the server did not start with {self.change} ({self.reason}), and keeps the settings that it last ran with"
 
 
-_MAY_HOLD_SECRETS = r"(?i)command|conninfo|pass|secret"
-
-
 class RejectedParameter(NamedTuple):
     """A parameter whose configured value a server rejects. It runs with `used`, or without it if that is empty."""
 
@@ -121,13 +122,14 @@ class RejectedParameter(NamedTuple):
     """Whether the server has no parameter of that name."""
 
     def __str__(self) -> str:
-        value = "(hidden)" if re.search(_MAY_HOLD_SECRETS, self.name) else f'"{self.value[:60]}"'
-        return f"{self.name} = {value}: {self.reason}"
+        if quoting.may_hold_secret(self.name):
+            return f"{self.name} = {quoting.HIDDEN}: {quoting.without_secrets(self.reason, [self.value])}"
+        return f'{self.name} = "{quoting.without_secrets(self.value)[:60]}": {quoting.without_secrets(self.reason)}'
 
     @property
     def consequence(self) -> str:
         """What the server does instead."""
-        return f"{self.used} is used instead" if self.used else "it is left out"
+        return f"{quoting.of_setting(self.name, self.used)} is used instead" if self.used else "it is left out"
 
 
 class Stage(StrEnum):

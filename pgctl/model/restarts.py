@@ -7,6 +7,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State
 from pgctl.model.values import json_values
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.primitives import quoting
 from pgctl.primitives.units import Wall, parse_int
 
 _FAILED = (State.START_FAILED, State.RESTART_FAILED)
@@ -52,10 +53,15 @@ def remedy(cluster: Cluster, failure: FailedStart) -> str:
     stored = {name.lower() for name in json_values.fields(cluster.settings.postgresql.get("parameters"))}
     shared = [each for each in failure.parameters if each.name in stored or not each.new]
     own = [each.name for each in failure.parameters if each not in shared]
-    words = [word for each in shared for word in ("-p", f"{each.name}={each.old or 'null'}")]
+    words = [word for each in shared for word in ("-p", f"{each.name}={_former(each)}")]
     ways = [f"with `{' '.join(map(_quoted, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
     ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
     return f"take it back {', and '.join(ways)}"
+
+
+def _former(parameter: PendingParameter) -> str:
+    """Returns the value that takes a change back. A secret is not known here."""
+    return "FORMER_VALUE" if quoting.has_placeholder(parameter.old) else parameter.old or "null"
 
 
 def _quoted(word: str) -> str:

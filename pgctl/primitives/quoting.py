@@ -1,4 +1,7 @@
-"""The filter for all that pgctl repeats of a server's or a program's words, which may reach the DCS and alerts. Pure."""
+"""The one filter for secrets and clients' values, in settings and in the words of a server or a program. Pure.
+
+What passes it may reach the DCS, the readers of the REST API, and alerts.
+"""
 
 import re
 from collections.abc import Iterable
@@ -8,9 +11,22 @@ LONGEST = 500
 """The most characters of a quote."""
 _SHORTEST_SECRET = 6
 """A shorter password is likely to be a part of ordinary words, and hiding those would give it away."""
-_VALUE = r"""(?:'(?:[^'\\]|\\.)*'|"[^"]*"|\S+)"""
-_ASSIGNED_SECRET = rf"(?i)((?:pass(?:word|wd|phrase)?|secrets?|token|key|key[-_]id|sig|signature|credential)\s*=\s*){_VALUE}"
-_PASSWORD_IN_URL = r"(://[^\s:/@]*:)[^\s@]+(?=@)"
+_SECRET_WORD = r"(?:pass(?:word|wd|phrase)?|pwd|secret|token|key(?:[-_]id)?|signature|credential)"
+_SECRET_ENDING = rf"(?:{_SECRET_WORD}s?|sig)"
+_SECRET_NAME = rf"(?i){_SECRET_ENDING}\Z|\.[^.]*{_SECRET_WORD}|passphrase_command\Z"
+"""A name with a dot is of an extension or an application. Among the others, password_encryption is no secret."""
+_NOT_HIDDEN = r"(?!\(hidden\))"
+_QUOTED = r"""(?:'(?:[^'\\]|\\.)*'|"[^"]*")"""
+_VALUE = rf"""{_NOT_HIDDEN}(?=\S){_QUOTED}*(?:"\w[^"\n]*"|\\.|\S)*"""
+"""A value ends at the first blank that is neither quoted nor escaped, as in a shell, libpq and pg_hba.conf."""
+_SECRETS_IN_TEXT = (
+    rf'(?i)("[\w.-]{{0,63}}{_SECRET_ENDING}=){_NOT_HIDDEN}(?:[^"\n]|""){{1,500}}(?="(?!\S))',  # "name=a value"
+    rf"(?i)({_SECRET_ENDING}\s*=\s*){_VALUE}",
+    rf"(?i)((?<!\S)--(?!no-)[\w-]{{0,63}}{_SECRET_ENDING} +)(?![-=]){_VALUE}",
+    r"(://[^\s:/@]*:)[^\s@]+(?:@[^\s@/]*)*(?=@)",
+)
+"""The group of each pattern is what comes before the secret."""
+_URL = r"\b\w+://\S+"
 
 _HTTP_DUMP = r"(?s)\*\*\* [\w/ ]+ \*\*\*:.*?(?=\n[^\n]*ERROR: \[|\Z)"
 """pgBackRest prints a failed request with its headers, and the response."""
@@ -21,14 +37,40 @@ _ERROR_MARKS = (r"(?i)(?:error|assert|exception|fatal|panic)[]:]", r"(?i)could n
 """What marks the line with the error, from the surest sign to none."""
 
 
+def names_secret(name: str) -> bool:
+    """Returns whether the whole value of a setting with this name is a secret."""
+    return re.search(_SECRET_NAME, name) is not None
+
+
+def may_hold_secret(name: str) -> bool:
+    """Returns whether a message must leave out this setting's value. A command may have a secret in any form."""
+    return names_secret(name) or re.search(r"(?i)command|conninfo", name) is not None
+
+
+def of_setting(name: str, value: str) -> str:
+    """Returns the value of a setting as a message may show it."""
+    return HIDDEN if value and may_hold_secret(name) else without_secrets(value)
+
+
 def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
     """Returns the text without the given passwords, and without anything that is written like a password or a key."""
-    text = re.sub(_ASSIGNED_SECRET, rf"\1{HIDDEN}", text)
-    text = re.sub(_PASSWORD_IN_URL, rf"\1{HIDDEN}", text)
-    for secret in secrets:
+    for pattern in _SECRETS_IN_TEXT:
+        text = re.sub(pattern, rf"\1{HIDDEN}", text)
+    for secret in sorted(secrets, key=len, reverse=True):
         if len(secret) >= _SHORTEST_SECRET:
             text = text.replace(secret, HIDDEN)
     return text
+
+
+def without_urls(text: str, placeholder: str = HIDDEN) -> str:
+    """Returns the text without URLs. That of a webhook is its password."""
+    return re.sub(_URL, placeholder, text)
+
+
+def has_placeholder(text: str) -> bool:
+    """Returns whether `HIDDEN` stands in the place of a secret, and not only in a comment or the like."""
+    marked = text.replace(HIDDEN, "\0")
+    return text == HIDDEN or (marked != text and without_secrets(marked).count("\0") < marked.count("\0"))
 
 
 def clean(text: str, secrets: Iterable[str] = (), longest: int = LONGEST) -> str:

@@ -5,10 +5,10 @@ from collections.abc import Iterator, Mapping
 
 from pgctl.model import memory_limits
 from pgctl.model.values import json_values
+from pgctl.primitives import quoting
 from pgctl.verdict.reading import Fact, Reading, own_fields
 
 _OF_ONE_HOST = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
-_MAY_HOLD_SECRETS = r"command|conninfo|pass|secret|key|token"
 
 
 def beyond_memory(reading: Reading) -> Iterator[Fact]:
@@ -34,7 +34,7 @@ def differing(reading: Reading) -> Iterator[Fact]:
     for name in sorted(name for name in names if not re.fullmatch(_OF_ONE_HOST, name)):
         values = {member: found.get(name, ("", False))[0] for member, found in servers.items()}
         if len(set(values.values())) > 1:
-            hidden = re.search(_MAY_HOLD_SECRETS, name) is not None
+            hidden = any(quoting.of_setting(name, value) != value for value in values.values())
             source = next(member for member, found in servers.items() if found.get(name, ("", False))[1])
             remedy = reading.command("edit-config", "-p", f"{name}={'VALUE' if hidden else values[source]}")
             yield Fact(f"the members differ in {name}", _grouped(values, hidden), f"set it for all members with `{remedy}`")

@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from pgctl.model.values import json_values
 from pgctl.model.values.setting_types import Notify, WebhookFormat
+from pgctl.primitives import quoting
 from pgctl.verdict.alerts import Alert
 
 _DOMAINS = {
@@ -21,8 +22,6 @@ _DOMAINS = {
 _DISCORD_LONGEST = 1900
 """Characters of text. Discord refuses a message of more than 2000, and the code block adds some."""
 _ANSWER_LONGEST = 300
-_SHORTEST_SECRET = 6
-"""A shorter part of a URL, such as `api` or `v1`, is no token."""
 _REFUSALS_WITH_200 = r"OK \((not found|rate limited)\)|Webhook message delivery failed"
 """The first two are those of Healthchecks, and the last is that of the connectors of Teams."""
 
@@ -91,8 +90,6 @@ def show_answer(url: str, status: int, body: str) -> str:
     """Returns an answer as one short line. The URL is a secret, and an error page often repeats it."""
     parts = urlsplit(url)
     pieces = (*parts.path.split("/"), *(pair.partition("=")[2] or pair for pair in parts.query.split("&")))
-    spellings = {spelling for piece in pieces for spelling in (piece, unquote(piece)) if len(spelling) >= _SHORTEST_SECRET}
-    for secret in sorted(spellings, key=len, reverse=True):
-        body = body.replace(secret, "(hidden)")
-    line = " ".join(body.split())
+    spellings = {spelling for piece in pieces for spelling in (piece, unquote(piece))}
+    line = " ".join(quoting.without_secrets(body, spellings).split())
     return f"{status} {line[:_ANSWER_LONGEST]}{'...' if len(line) > _ANSWER_LONGEST else ''}".rstrip()

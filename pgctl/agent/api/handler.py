@@ -185,6 +185,8 @@ class RequestHandler:
 
         `balancer_state` is what HAProxy believes of this member, if its health check says so.
         """
+        if requester.grant is not None:
+            request = replace(request, has_access_file=True)
         held = bool(balancer_state) and request.is_health_check and "wait" in request.query
         if held:
             yield from self._held_checks.hold(request, balancer_state)

@@ -28,7 +28,7 @@ from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
-from pgctl.model.values import json_values, program_settings
+from pgctl.model.values import json_values, secret_settings
 from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import documents, schema
 from pgctl.rest.operation import Level
@@ -52,6 +52,7 @@ class HttpRequest:
     """What its sender may do: `operate`, `read` or `log in`."""
     current: bool = False
     """Whether the published WAL positions were renewed for it."""
+    has_access_file: bool = False
     known: Handlers = field(default=(), repr=False, compare=False)
     """The handlers of all operations: those of the core, and of the agent's features."""
 
@@ -188,7 +189,10 @@ def _stored(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
     """A document from the last reading of the DCS: 200 while that is current, then 503 with the same body."""
     if snapshot.cluster is None:
         return _unread(snapshot)
-    document = _DOCUMENTS[request.endpoint](snapshot.cluster)
+    cluster = snapshot.cluster
+    if request.has_access_file and request.endpoint == schema.CONFIG and cluster.config is not None:
+        cluster = cluster._replace(config=secret_settings.for_access_files(cluster.config))
+    document = _DOCUMENTS[request.endpoint](cluster)
     if document is None:
         return Reply(502, "the DCS holds no usable configuration")
     status = 503 if api_status.known_cluster(snapshot, now) is None else 200
@@ -246,7 +250,7 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     schema.EVENTS: lambda cluster: [
         event_text.document(cluster.journal, event) for event in sorted(cluster.journal.events, key=lambda event: event.at)
     ],
-    schema.CONFIG: lambda cluster: None if cluster.config is None else program_settings.without_secrets(cluster.config),
+    schema.CONFIG: lambda cluster: None if cluster.config is None else secret_settings.for_accounts(cluster.config),
 }
 _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {
     schema.STATUS: _status,

@@ -11,7 +11,7 @@ from pgctl.model import config_owners, settings
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.config_owners import Change
 from pgctl.model.member import RejectedParameter
-from pgctl.model.values import json_values, merge, postgresql_section, program_settings
+from pgctl.model.values import json_values, merge, postgresql_section, program_settings, secret_settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds, parse_bool
 from pgctl.rest import bodies, operations
@@ -44,7 +44,10 @@ def change(
     """
     cluster = store.read(budget=budget())
     known = kept if cluster.config is None else cluster.config
-    body = program_settings.with_secrets(command.body, known or {})
+    try:
+        body = secret_settings.restore(command.body, known or {})
+    except RequestRefused as error:
+        return Reply(400, f"{error.message}. {error.hint}"), None
     if command.operation is operations.REPLACE_SETTINGS:
         wanted: Mapping[str, object] = body
         kind = Change.REPLACEMENT
@@ -57,7 +60,7 @@ def change(
         wanted = config_owners.permitted(known, wanted, kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}"), None
-    answer = Reply(200, json_values.dump(program_settings.without_secrets(wanted)), JSON)
+    answer = Reply(200, json_values.dump(secret_settings.for_accounts(wanted)), JSON)
     if cluster.config is not None and merge.same(cluster.config, wanted):
         return answer, None
     before = known or {}

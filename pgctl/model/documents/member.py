@@ -165,11 +165,12 @@ def _from_kwargs(value: object) -> str | None:
 
 
 def _read_reasons(value: object) -> tuple[PendingParameter, ...]:
-    return tuple(
+    reasons = (
         PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")), change.get("waits") is True)
         for name, change in json_values.fields(value).items()
         if isinstance(change, Mapping)
     )
+    return tuple(reason.without_secrets() for reason in reasons)
 
 
 def _write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:

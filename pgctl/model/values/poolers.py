@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from pgctl.model import addresses
+from pgctl.primitives import quoting
 
 PORT = 6432
 """PgBouncer's own default."""
@@ -28,4 +29,6 @@ def read(text: object) -> Pooler | None:
 
 def error(text: object) -> str | None:
     """What is wrong with an entry; None if nothing is."""
-    return None if read(text) else f'"{text}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'
+    if read(text):
+        return None
+    return f'"{quoting.without_secrets(str(text))}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from pgctl.model.values import hba_lines, json_values, managed_parameters, parameter_names, poolers
-from pgctl.primitives import spelling
+from pgctl.primitives import quoting, spelling
 from pgctl.primitives.units import parse_bool, parse_duration
 
 SHAPES: dict[str, tuple[type, ...]] = {
@@ -232,7 +232,7 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
             result.append((name, f"item {value.index(None) + 1} is empty and is left out"))
         elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
             line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
-            result.extend((name, f'"{line}": {wrong}') for line, wrong in line_errors if wrong is not None)
+            result.extend((name, f"{_quoted(line)}: {wrong}") for line, wrong in line_errors if wrong is not None)
         elif name == "poolers" and isinstance(value, (list, tuple)):
             result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
     return (*result, *(() if local else unreadable_values(written)))  # `config.build` warns of those in a local file
@@ -247,7 +247,11 @@ def has_wrong_shape(name: str, value: object) -> bool:
 def _shape_of(value: object) -> str:
     if isinstance(value, Mapping):
         return "a mapping"
-    return "a list" if isinstance(value, (list, tuple)) else f'"{value}"'
+    return "a list" if isinstance(value, (list, tuple)) else _quoted(str(value))
+
+
+def _quoted(text: str) -> str:
+    return f'"{quoting.without_secrets(text)}"'
 
 
 def hba_error(line: str) -> str | None:
@@ -259,8 +263,8 @@ def hba_error(line: str) -> str | None:
     if not words or words[0] in _HBA_INCLUDES or '"' in line or any(re.search(r",(\s|$)", word) for word in words):
         return None
     if words[0] not in _HBA_TYPES:
-        return f'"{words[0]}" is not a connection type: use one of {", ".join(_HBA_TYPES)}'
+        return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"
     method = 3 if words[0] == "local" else 5 if len(words) > 3 and re.match(_HBA_ADDRESS, words[3]) else 4
     if len(words) <= method:
         return "has too few fields"
-    return None if words[method] in _HBA_METHODS else f'"{words[method]}" is no authentication method'
+    return None if words[method] in _HBA_METHODS else f"{_quoted(words[method])} is no authentication method"

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from pgctl.model.values import json_values, postgresql_section
 from pgctl.model.values.merge import SLOTS
 
-HIDDEN = "(hidden)"
-_SECRET_URLS = ("url", "heartbeat")
 _PARAMETER = re.compile(
     r"\Ainclude|\.on_\w*init\Z|\.start_proc\Z|"
     r"(command|librar(y|ies)|provider|file|filename|director(y|ies)|location|classpath|vmoptions|library_path|control_path)\Z",
@@ -35,20 +33,6 @@ def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[st
         *(["notify"] if after.get("notify") != before.get("notify") else []),  # the agents call what it names
         *(f"slots.{name}.plugin" for name, slot in slots[1].items() if slot != slots[0].get(name) and _has_path(slot)),
     )
-
-
-def without_secrets(document: Mapping[str, object], placeholder: str = HIDDEN) -> dict[str, object]:
-    """The document as the REST API shows it, which anybody may be able to read: without the URLs of `notify`."""
-    notify = json_values.fields(document.get("notify"))
-    hidden = {key: placeholder for key in _SECRET_URLS if notify.get(key)}
-    return dict(document) | ({"notify": {**notify, **hidden}} if hidden else {})
-
-
-def with_secrets(document: Mapping[str, object], stored: Mapping[str, object]) -> Mapping[str, object]:
-    """The document with the stored URL in place of the hidden one, so that a client can write back what it has read."""
-    notify, kept = (json_values.fields(each.get("notify")) for each in (document, stored))
-    urls = {key: kept[key] for key in _SECRET_URLS if kept.get(key) and notify.get(key) == HIDDEN}
-    return {**document, "notify": {**notify, **urls}} if urls else document
 
 
 def includes(document: Mapping[str, object]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from pgctl.model.values import json_values, pair, postgresql_section, proxy
-from pgctl.primitives import spelling
+from pgctl.primitives import quoting, spelling
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_duration, parse_int, parse_seconds
 
 
@@ -247,6 +247,8 @@ def shown(value: object) -> str:
         return "nothing" if not value else "a mapping" if isinstance(value, Mapping) else "a list"
     if isinstance(value, float):
         return f"{value:g}"
+    if isinstance(value, str):
+        return quoting.without_secrets(value)
     return "nothing" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
 
 

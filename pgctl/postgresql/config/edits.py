@@ -17,7 +17,6 @@ from pgctl.postgresql.instance import Instance
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-_MAY_HOLD_SECRETS = r"(?i)command|conninfo|pass|secret|key|token"
 _MOST_SHOWN = 3
 _MOST_LINES = 50
 """For a longer file no command is made that repeats all of it."""
@@ -89,4 +88,4 @@ def _edit(instance: Instance, path: Path, key: str, lines: list[str], written: l
 
 def _shown(line: str) -> str:
     name = re.split(r"[\s=]", line)[0]
-    return f"{name} = {quoting.HIDDEN}" if re.search(_MAY_HOLD_SECRETS, name) else quoting.clean(line)
+    return f"{name} = {quoting.HIDDEN}" if quoting.may_hold_secret(name) else quoting.clean(line)

@@ -16,7 +16,7 @@ from pgctl.model.values import json_values, managed_parameters
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, parameters, paths
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives import file_versions
+from pgctl.primitives import file_versions, quoting
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -51,13 +51,14 @@ class LastRun(NamedTuple):
     def failure(self, now: Texts) -> FailedStart | None:
         if not self.still_fails(now):
             return None
-        changes = (PendingParameter(name, self.written.get(name) or "", new or "") for name, new in self.failed.items())
-        return FailedStart(tuple(changes), self.reason)
+        changes = [PendingParameter(name, self.written.get(name) or "", new or "") for name, new in self.failed.items()]
+        secrets = (each.new for each in changes if quoting.may_hold_secret(each.name))
+        return FailedStart(tuple(each.without_secrets() for each in changes), quoting.without_secrets(self.reason, secrets))
 
     def pending(self, now: Texts) -> tuple[PendingParameter, ...]:
         """The overridden parameters that were removed from the files. PostgreSQL reports only the others."""
         removed = (name for name, text in self.changes(now).items() if text is None and name in self.failed)
-        return tuple(PendingParameter(name, self.written.get(name) or "", "?") for name in removed)
+        return tuple(PendingParameter(name, self.written.get(name) or "", "?").without_secrets() for name in removed)
 
     def after_start(self, rows: Iterable[Sequence[str | None]], now: Texts) -> "LastRun":
         """The record of a running server. A row has name, value, source, and a mark if the files have another value."""

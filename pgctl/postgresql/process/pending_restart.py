@@ -44,7 +44,7 @@ def parameters(
     for name, needed in control.settings if control else ():
         if name in limits and int(needed) > int(limits[name]):
             found[name] = PendingParameter(name, limits[name], managed[name])
-    return tuple(found.values())
+    return tuple(each.without_secrets() for each in found.values())
 
 
 @functools.cache

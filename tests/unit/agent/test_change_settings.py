@@ -65,6 +65,11 @@ def test_a_store_that_lost_the_settings_gets_the_changed_copy() -> None:
     assert patch(None, {"pause": None})[0].status == 503
 
 
+def test_a_placeholder_for_no_stored_secret_is_refused() -> None:
+    reply, stored = patch('{"ttl": 30}', {"postgresql": {"parameters": {"app.password": "(hidden)"}}})
+    assert (reply.status, stored) == (400, '{"ttl": 30}') and "app.password has a placeholder" in reply.body
+
+
 def test_the_url_of_the_webhook_is_hidden_and_can_be_written_back() -> None:
     stored = '{"ttl": 30, "notify": {"url": "https://hooks.example.org/s3cr3t"}}'
     reply, now = patch(stored, {"ttl": 40, "notify": {"url": "(hidden)"}})

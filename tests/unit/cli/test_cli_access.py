@@ -99,6 +99,29 @@ def test_neither_the_file_nor_what_it_reads_has_a_secret(site) -> None:
     assert site.ask(site.prod.config, "GET", "/dcs").status == 403
 
 
+def test_no_document_shows_a_file_the_secrets_among_the_settings(site) -> None:
+    lines = ["host all all all ldap ldapbindpasswd=SECRET", "host all all all ldapbindpasswd=SECRET"]
+    site.prod.put("config", config := {"postgresql": {"parameters": {"app.password": "SECRET"}, "pg_hba": lines}})
+    site.prod.put("events", {"seen": {"config": "hash of SECRET"}})
+    reasons = {"app.password": {"old_value": "SECRET", "new_value": "SECRET2"}}
+    site.prod.put("members/b", site.prod.get("members/b") | {"pending_restart": True, "pending_restart_reason": reasons})
+    state = site.services["a"].published_state
+    published = snapshots.snapshot(snapshots.primary(), site.services["a"].store.read(budget=30))
+    state.read = lambda: published
+    file = site.issue("bob")
+    for path in "/config", "/config/", "/dcs", "/cluster", "/overview":
+        text = site.ask(file, "GET", path).text
+        assert "(hidden)" in text and "SECRET" not in text, path
+    assert site.ask(site.prod.config, "GET", "/config").json() == config
+
+    edited = run(file, "show-config").stdout + "ttl: 40\n"
+    for option in "--apply", "--replace":
+        assert site.prod.run("edit-config", "--force", option, "-", input=edited).exit_code == 0
+        refused = site.prod.run("edit-config", "--force", option, "-", input=edited.replace("host all", "host app"))
+        assert refused.exit_code == 1 and "postgresql.pg_hba has a placeholder" in refused.stderr
+        assert site.prod.get("config") == config | {"ttl": 40}
+
+
 def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) -> None:
     reader, operator = site.issue("bob"), site.issue("alice", "--operate")
     everyday = {"/switchover", "/failover", "/restart", "/reload", "/pause", "/reinitialize", "/reinitialize-check"}

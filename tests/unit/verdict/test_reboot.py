@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
-from pgctl.model.values import program_settings
+from pgctl.model.values import secret_settings
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import StoreUnreachable
@@ -67,5 +67,5 @@ def test_one_member_sends_the_heartbeat_and_only_while_clients_can_write():
 
 def test_the_heartbeat_url_is_hidden_and_survives_a_write_back():
     stored = {"notify": {"heartbeat": "https://example.org/s3cr3t"}}
-    shown = program_settings.without_secrets(stored)
-    assert "s3cr3t" not in str(shown) and program_settings.with_secrets(shown, stored) == stored
+    shown = secret_settings.for_accounts(stored)
+    assert "s3cr3t" not in str(shown) and secret_settings.restore(shown, stored) == stored

@@ -84,4 +84,4 @@ def test_a_refusal_may_have_the_status_200(status, body, expected):
 def test_an_answer_is_one_short_line_without_the_secret_of_the_url():
     url = "https://example.org/api/s3cr3t?token=hush%3Dhush"
     shown = receivers.show_answer(url, 404, "Cannot POST\n/api/s3cr3t?token=hush%3Dhush, hush=hush " + "x" * 999)
-    assert shown.startswith("404 Cannot POST /api/(hidden)?token=(hidden), (hidden) xxx") and len(shown) < 400
+    assert shown.startswith("404 Cannot POST /api/(hidden)?token=(hidden) (hidden) xxx") and len(shown) < 400
