@@ -27,6 +27,9 @@ _SECRETS_IN_TEXT = (
 )
 """The group of each pattern is what comes before the secret."""
 _URL = r"\b\w+://\S+"
+_QUOTATION_MARK = "[\"'«»\u2018-\u201f\u2039\u203a\u300c-\u300f]"
+_CLIENT_VALUE = rf"(?s)(?:{_QUOTATION_MARK}|[(\d]|(?<=[:\uff1a] )|(?<=[:\uff1a])\S).*"
+"""In any language a value begins with one of these. It may contain anything, so its end is unknown."""
 
 _HTTP_DUMP = r"(?s)\*\*\* [\w/ ]+ \*\*\*:.*?(?=\n[^\n]*ERROR: \[|\Z)"
 """pgBackRest prints a failed request with its headers, and the response."""
@@ -65,6 +68,11 @@ def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
 def without_urls(text: str, placeholder: str = HIDDEN) -> str:
     """Returns the text without URLs. That of a webhook is its password."""
     return re.sub(_URL, placeholder, text)
+
+
+def without_values(message: str) -> str:
+    """Returns an error of the server up to where it may repeat a client's value."""
+    return re.sub(_CLIENT_VALUE, HIDDEN, message)
 
 
 def has_placeholder(text: str) -> bool:

@@ -6,10 +6,15 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+from psycopg2.extensions import make_dsn
 
 from pgctl.model.server import Phase
+from pgctl.postgresql.messages import complaints
+from pgctl.postgresql.messages.tail import Tail
+from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -78,3 +83,36 @@ def test_a_refused_rewind_is_no_failure_of_the_data(alpha, tmp_path, pg_bindir):
         with pytest.raises(NotBegun, match="may not read the files"):
             beta.server.rewind(alpha.upstream(beta), beta.standby_conf(alpha))
         assert beta.look().phase is Phase.STANDBY
+
+
+@pytest.mark.parametrize("destination", ["stderr", pytest.param("csvlog", marks=pytest.mark.slow)])
+def test_the_errors_of_a_subscription_have_names_and_no_values(alpha, destination):
+    restarted(alpha, alpha.primary_conf())
+    conf = in_german(alpha.primary_conf())
+    conf.postgresql["parameters"].update(wal_level="logical", wal_retrieve_retry_interval="200ms")
+    conf.postgresql["parameters"].update(log_destination=destination, logging_collector=destination != "stderr")
+    alpha.server.restart(conf, deadline=soon())
+    alpha.sql("CREATE DATABASE source")
+    instance = alpha.server.configured()
+    with connection.local(instance, "test", soon(), database="source") as source:
+        source.rows("CREATE TABLE public.t (card bigint, a int, b int); CREATE PUBLICATION p FOR ALL TABLES", None, soon())
+        source.rows("SELECT pg_create_logical_replication_slot('s', 'pgoutput')", None, soon())
+        source.rows("INSERT INTO public.t VALUES (4711471147114711)", None, soon())
+    role = alpha.section.superuser
+    login = make_dsn(host="127.0.0.1", port=alpha.section.port, dbname="source", user=role.username, password=role.password)
+    alpha.sql("CREATE TABLE public.t (card int)")
+    alpha.sql(f"CREATE SUBSCRIPTION s CONNECTION $${login}$$ PUBLICATION p WITH (create_slot = false, copy_data = false)")
+    tail = Tail()
+
+    def is_quoted(words):
+        error = complaints.worker_error(tail.read(instance)) or ""
+        assert "4711" not in error
+        return words in error
+
+    wait_for(lambda: is_quoted("»a«, »b«"), what="the missing columns")
+    alpha.sql("ALTER TABLE public.t ADD a int, ADD b int")
+    wait_for(lambda: is_quoted("Wert »(hidden)« ist"), what="the value that is out of range")
+    alpha.sql("""SET search_path = public; ALTER TABLE t ALTER card TYPE bigint;
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE USING MESSAGE = NEW.card; END$$;
+        CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f(); ALTER TABLE t ENABLE ALWAYS TRIGGER f""")
+    wait_for(lambda: is_quoted("a trigger"), what="the trigger's error")

@@ -12,6 +12,7 @@ from pgctl.model.diagnosis import Page
 from pgctl.model.quotes import Quote, Subject
 from pgctl.postgresql import data_check
 from pgctl.postgresql.messages.entries import OUTPUT, Entry
+from pgctl.postgresql.messages.language import Language
 from pgctl.primitives import quoting
 
 KEYWORDS = (
@@ -38,10 +39,16 @@ _ROUTINE = (
 """What a sound server logs at the end of its WAL, and while it starts, stops or is promoted."""
 _OF_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
 """What a message has that explains the FATAL of a start. A statement comes only after a colon."""
-_VALUE = r'(?s)(?:(?<=: )|(?<=^value ))["«»„“].*'
-"""Where a message repeats the value of a column."""
-_SCHEMA_MISMATCH = "logical replication target relation "
-"""How the messages begin that list the names of columns in that place."""
+_ONLY_NAMES = (
+    r"logical replication target relation |duplicate key value violates |conflicting key value violates |conflict detected "
+    r"|null value in column |new row for relation |no partition of relation |value too long for type |permission denied "
+    r"|publisher did not send |cannot use relation |cannot truncate |could not (?:extend|open|write to) file "
+    r"|(?:schema|relation|publication|replication slot) \S+ (?:does not exist|is active for)|(?:role|user) \S+ cannot "
+    r"|could not (?:connect to the publisher|start WAL streaming|create replication slot|find free replication)"
+    r"|(?:apply|table synchronization) worker for subscription \S+ could not connect"
+)
+"""How the errors of a subscription begin that name objects, and repeat no value of a row. Any other may repeat one."""
+_FROM_PUBLISHER = r"could not receive data from WAL stream: "
 _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
@@ -86,9 +93,21 @@ def worker_error(entries: Sequence[Entry]) -> str | None:
     errors = [entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *ended)]
     if not (ended and errors):
         return None
-    last = errors[-1]
-    has_only_names = last.english.startswith(_SCHEMA_MISMATCH)
-    return quoting.clean(last.message if has_only_names else re.sub(_VALUE, quoting.HIDDEN, last.message))
+    if errors[-1].is_of_function:
+        return "a trigger or another function has raised an error"
+    return quoting.clean(_without_values(errors[-1].message, errors[-1].language))
+
+
+def _without_values(message: str, language: Language) -> str:
+    """Returns an error without clients' values. Its English original decides, because a translation may move a value."""
+    original = language.original(message)
+    if re.match(_ONLY_NAMES, original):
+        return message
+    if re.match(_FROM_PUBLISHER, original) and (parts := re.match(r"([^:]*:[^:]*:  )(.{0,500})", message)):
+        return parts[1] + _without_values(parts[2], language)  # the publisher's own error follows its severity
+    if original in language.translations:
+        return language.fill(original, quoting.HIDDEN)
+    return quoting.without_values(message)
 
 
 def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:

@@ -41,6 +41,8 @@ class Entry(NamedTuple):
     of_session: bool | None = None
     """Whether a client's session has logged it. It is None if the log does not say."""
     language: Language = ENGLISH
+    is_of_function: bool = False
+    """Whether a user's function has raised it, which can choose any text."""
 
     @property
     def english(self) -> str:
@@ -74,10 +76,11 @@ class Parser:
         if entry is None:
             return None
         added = {each.severity: each.message for each in additions if each and each.pid == entry.pid}
-        is_raised = entry.severity == "LOG" and "PL/" in added.get("CONTEXT", "")
+        is_of_function = _is_of_function(added.get("CONTEXT", ""))
+        is_raised = entry.severity == "LOG" and is_of_function
         if None in additions or is_raised or added.keys() & {"STATEMENT", "QUERY"}:
             entry = entry._replace(of_session=True)
-        return entry._replace(detail=added.get("DETAIL", ""), hint=added.get("HINT", ""))
+        return entry._replace(detail=added.get("DETAIL", ""), hint=added.get("HINT", ""), is_of_function=is_of_function)
 
     def _line(self, line: bytes) -> Entry | None:
         """Returns None if it is unclear where the prefix ends: a client chooses its names, which may look like a label."""
@@ -105,7 +108,8 @@ class Parser:
             return None
         row = [field[1:-1].replace('""', '"') if field.startswith('"') else field for field in match.groups()]
         of_session = bool(row[1] or row[4] or row[19])  # the user, the client's address, the statement
-        return Entry(self._severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
+        entry = Entry(self._severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
+        return entry._replace(is_of_function=_is_of_function(row[18]))
 
     def _jsonlog(self, record: bytes) -> Entry | None:
         row = json_values.fields(json_values.load(_decode(record)))
@@ -113,10 +117,16 @@ class Parser:
         severity, message, detail, hint, process = (json_values.text(row.get(key)) or "" for key in keys)
         of_session = any(row.get(key) for key in ("user", "remote_host", "statement"))
         pid = json_values.number(row.get("pid"))
-        return Entry(self._severity(severity), message, detail, hint, pid, process, of_session)
+        entry = Entry(self._severity(severity), message, detail, hint, pid, process, of_session)
+        return entry._replace(is_of_function=_is_of_function(json_values.text(row.get("context")) or ""))
 
     def _severity(self, word: str) -> str:
         return self._labels.get(f"{word}:  ".encode(errors="replace"), "")
+
+
+def _is_of_function(context: str) -> bool:
+    """Returns whether a context has a procedural language, such as PL/pgSQL. No translation changes those names."""
+    return "PL/" in context
 
 
 def _labels(language: Language) -> dict[bytes, str]:

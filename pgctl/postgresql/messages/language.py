@@ -37,6 +37,10 @@ class Language:
     def translate(self, original: str) -> str:
         return self.translations.get(original, original)
 
+    def fill(self, original: str, text: str) -> str:
+        """Returns the translation of a format string, with that text for each of its arguments."""
+        return re.sub(_PLACEHOLDER, text, self.translate(original))
+
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
         candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
@@ -96,12 +100,13 @@ def _load(catalog: Path) -> Language:
 
 
 def _pairs(content: bytes) -> Iterator[tuple[str, str]]:
-    """Yields each message of a catalog with its translation. Of a message with a plural, only the singular is taken."""
+    """Yields each message of a catalog with its translation. Of a message with a plural, the first two forms are taken."""
     order = "<" if struct.unpack_from("<I", content)[0] == _MAGIC else ">"
     count, originals, translations = struct.unpack_from(f"{order}3I", content, 8)
 
-    def text(table: int, index: int) -> str:
+    def forms(table: int, index: int) -> list[str]:
         length, offset = struct.unpack_from(f"{order}2I", content, table + 8 * index)
-        return content[offset : offset + length].partition(b"\0")[0].decode("utf-8", "replace")
+        return content[offset : offset + length].decode("utf-8", "replace").split("\0")
 
-    return ((text(originals, index), text(translations, index)) for index in range(count))
+    for index in range(count):
+        yield from zip(forms(originals, index), forms(translations, index), strict=False)

@@ -214,7 +214,18 @@ WORKER_EXITS = 'background worker "logical replication apply worker" (PID 7) exi
 @pytest.mark.parametrize(
     ("said", "quoted"),
     [
-        ('no "t"', 'no "t"'),
+        ('duplicate key value violates unique constraint "t_pkey"',) * 2,
+        (
+            'could not receive data from WAL stream: ERROR:  publication "p" does not exist',
+            'could not receive data from WAL stream: ERROR: publication "p" does not exist',
+        ),
+        (
+            "could not receive data from WAL stream: FEHLER:  Wert »s3cr3t« ist falsch",
+            "could not receive data from WAL stream: FEHLER: Wert (hidden)",
+        ),
+        ('time zone "s3cr3t" not recognized', "time zone (hidden)"),
+        ("timestamp out of range: s3cr3t", "timestamp out of range: (hidden)"),
+        ("la valeur « s3cr3t » est en dehors des limites", "la valeur (hidden)"),
         ('invalid input: "s3cr3t"', "invalid input: (hidden)"),
         ('logical replication target relation "public.t" is missing replicated columns: "a", "b"',) * 2,
     ],
