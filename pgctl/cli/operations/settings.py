@@ -12,7 +12,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model import config_owners
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import RejectedParameter
+from pgctl.model.member import Member, RejectedParameter
 from pgctl.model.values import json_values, merge, postgresql_section
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_list
@@ -79,13 +79,19 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
         return
 
     def have_all_reported(now: Cluster) -> bool:
-        awaited.difference_update(member.name for member in now.members if member.pending_restart)
+        awaited.difference_update(member.name for member in now.members if _reports(member, restarts.get(member.name) or ()))
         return not awaited
 
     with suppress(StoreUnreachable):
         context.read_until(cluster.scope, context.deadline(cluster.settings.loop_wait + _REPORT_WITHIN), have_all_reported)
     if awaited:
         context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
+
+
+def _reports(member: Member, parameters: Sequence[str]) -> bool:
+    """Returns whether a restart is pending for these parameters, and not only for those of an earlier change."""
+    reasons = {reason.name.lower() for reason in member.pending_restart_reason}
+    return member.pending_restart and (not reasons or reasons.issuperset(map(str.lower, parameters)))
 
 
 def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """Access files: the real command line, and real REST servers with TLS over one DCS."""
 
 import json
+import re
 import socket
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from pgctl.config import load
 from pgctl.config.sections import Credentials
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall, MemberClient
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
@@ -130,6 +132,29 @@ def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) ->
         assert site.ask(operator, "GET", f"/permission{path}").status == (200 if path in everyday else 403), path
         assert path in everyday or site.ask(operator, method, path).status == 403, path
     assert site.services["a"].command_queue.empty
+
+
+def test_the_help_of_operate_names_the_command_of_each_operation_that_it_allows(prod) -> None:
+    commands = {
+        operations.SWITCHOVER: "switchover",
+        operations.FAILOVER: "failover",
+        operations.RESTART: "restart",
+        operations.CANCEL_RESTART: "flush",
+        operations.CANCEL_SWITCHOVER: "flush",
+        operations.RELOAD: "reload",
+        operations.PAUSE: "pause",
+        operations.RESUME: "resume",
+        operations.REINITIALIZE: "reinit",
+        operations.PLAN_CLONE: "reinit",
+    }
+    assert commands.keys() == {each.operation for each in HANDLERS if each.operation.path in schema.FOR_ACCESS_FILES}
+    text = prod.run("access", "--help").stdout.rpartition("--operate")[2].partition("--expires")[0]
+    assert set(commands.values()) <= set(re.findall(r"\w+", text))
+
+
+def test_a_new_file_is_not_taken_for_a_protection_where_anybody_may_read(prod) -> None:
+    prod.agent("b").answers["GET", "/config"] = (200, {"ttl": 30})
+    assert "their secrets from b: set restapi.reader" in prod.run("access", "new", "alice").stderr
 
 
 def test_an_operator_cannot_write_the_dcs_or_issue_anything(site) -> None:

@@ -251,19 +251,26 @@ def test_the_members_say_whether_the_change_needs_a_restart(prod: FakeCluster, a
     removed = json.loads(prod.run("edit-config", "-p", "x=null", "-y", "-f", "json").stdout)
     assert removed["needs_restart"] == {name: answer for name, answer in zip("abc", answers, strict=True) if answer != []}
     assert prod.agent("a").changes()[-1] == ("POST", "/config", {"postgresql": {"parameters": {"x": None}}})
-    assert prod.run("edit-config", "-s", "ttl=60", "-qy").stdout == "Stored. No member needs a restart for this change.\n"
+    assert prod.run("edit-config", "-s", "ttl=60", "-qy").stdout.splitlines() == [
+        "Stored. No member needs a restart for this change.",
+        "Each running agent now applies the change; this command does not wait for that.",
+    ]
 
 
 @pytest.mark.parametrize(("reporting", "warning"), [("abc", ""), ("a", "warning: no pending restart shows for b and c yet")])
 def test_it_returns_once_the_members_report_their_pending_restarts(prod, monkeypatch, reporting, warning):
     late = list(reporting)
 
+    def report(name, parameter):
+        key = f"members/{name}"
+        prod.put(key, {**prod.get(key), "pending_restart": True, "pending_restart_reason": {parameter: {}}})
+
     def next_report(*_):
         if not late:
             raise StoreUnreachable("the DCS does not answer")
-        key = f"members/{late.pop()}"
-        prod.put(key, {**prod.get(key), "pending_restart": True})
+        report(late.pop(), "shared_buffers")
 
+    report("b", "of_an_earlier_change")
     monkeypatch.setattr(CommandContext, "wait_for_change", next_report)
     for agent in prod.agents.values():
         agent.answers["POST", "/config"] = (200, {"rejected": [], "needs_restart": ["shared_buffers"]})

@@ -25,6 +25,8 @@ from pgctl.model.values import merge, parameter_names, postgresql_section
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.primitives.units import show_list
 
+_NOT_AWAITED = "Each running agent now applies the change; this command does not wait for that."
+
 
 def document(context: CommandContext, text: str, source: str) -> dict[str, object]:
     """Parses settings in YAML, and warns of repeated keys. Raises ConfigError with the line and the column."""
@@ -122,6 +124,10 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
 
     Without --set, --pg, --apply or --replace the command opens the settings in $EDITOR. For example: `pgctl edit-config
     --set loop_wait=5 --pg work_mem=8MB`.
+
+    Exits with status 0 once the DCS has stored the settings, and each member that needs a restart for them reports it as
+    pending. A warning names the members that have not done so in time. The command restarts nothing, and does not wait
+    until the other changes are in effect.
     """
     edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
     context.require_dcs()
@@ -208,15 +214,18 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     context.sent_requests.append("the change of the settings")
     if not checked.rejected:  # a value that a server rejects never becomes pending
         settings_operations.await_pending_restarts(context, cluster, checked.restarts)
+    elif any(checked.restarts.values()):
+        context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
     return context.print_output(render(cluster, changed, checked.restarts, changed=True))
 
 
 def render(cluster: Cluster, config: Mapping[str, object], restarts: Restarts, *, changed: bool) -> CommandOutput:
     """Returns the result. In `needs_restart`, null stands for a member that did not say whether it needs a restart."""
     line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
+    all_need_restart = bool(restarts) and all(restarts.values())  # their reports were awaited
     needs_restart = {member: names for member, names in restarts.items() if names != ()}
     return CommandOutput(
-        (line,),
+        (line, _NOT_AWAITED) if changed and not all_need_restart else (line,),
         Table(("Cluster", "Changed"), ((cluster.scope, str(changed).lower()),)),
         {"cluster": cluster.scope, "changed": changed, "config": config, "needs_restart": needs_restart},
     )

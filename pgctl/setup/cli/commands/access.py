@@ -38,7 +38,12 @@ Grants = tuple[Grant, ...]
 @options.command("access")
 @click.argument("what", type=click.Choice(["list", "new", "revoke"]), default="list")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option("--operate", is_flag=True, help="With `new`: the file may also switch over and restart, and not only read.")
+@click.option(
+    "--operate",
+    is_flag=True,
+    help="With `new`: the file may not only read, but also run switchover, failover, restart, flush, reload, pause, resume "
+    "and reinit. That is enough to cause an outage, to lose commits, and to replace a standby's data.",
+)
 @click.option("--expires", type=options.Duration(min=1), help="With `new`: how long the file is valid.  [default: 90d]")
 def access(context: CommandContext, what: str, names: tuple[str, ...], operate: bool, expires: float | None) -> None:
     """Create, list and revoke access files for laptops and CI jobs.
@@ -46,6 +51,10 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
     Run it on a member. `pgctl access new alice --operate > alice.yaml` writes a file for one person or job, with which pgctl
     works on any host that reaches the agents. It has no key or password of the cluster. `revoke` takes names, or the IDs of
     single files.
+
+    `new` exits with status 0 once the DCS has stored the file's hash and the file was tried with every agent. A warning
+    names each agent that did not accept it. `revoke` exits with status 0 once the DCS has stored the revocation. Agents
+    read the DCS for each request, so from then on none accepts the file.
     """
     if what != "new" and (operate or expires is not None):
         raise UsageError("--operate and --expires belong to `access new`")
@@ -134,6 +143,9 @@ def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Me
         context.warn(
             f"requests to {', '.join(names)} need no login, so they also work without a file: set restapi.authentication"
         )
+    readers = _ask(context, section._replace(token=""), members, schema.CONFIG)
+    if names := [answer.call.name for answer in readers if answer.document]:
+        context.warn(f"anybody can read the settings and their secrets from {', '.join(names)}: set restapi.reader")
     if any(url.startswith("http:") for url in section.agents):
         context.warn("the REST API has no TLS, so the file's token crosses the network unencrypted: set restapi.certfile")
 
