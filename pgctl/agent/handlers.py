@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from pgctl.agent.api.routes import UNSUPPORTED
 from pgctl.agent.api.validation import checks
+from pgctl.agent.commands import withdrawal
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
@@ -21,13 +22,14 @@ def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.RESUME, in_loop=CommandExecutor.pause),
         Handler(operations.RELOAD, in_loop=CommandExecutor.reload),
         Handler(operations.RESTART, in_loop=CommandExecutor.restart, check=checks.restart),
-        Handler(operations.CANCEL_RESTART, in_loop=CommandExecutor.unschedule_restart),
+        Handler(operations.CANCEL_RESTART, in_loop=withdrawal.of_restart),
         Handler(operations.STOP, beside_loop=stop_server.stop, check=checks.stop),
         Handler(operations.REINITIALIZE, in_loop=CommandExecutor.reinitialize, check=checks.reinitialize),
+        Handler(operations.CANCEL_REINITIALIZE, in_loop=withdrawal.of_reinitialization),
         Handler(operations.PLAN_CLONE, beside_loop=reinit_check.check),
         Handler(operations.SWITCHOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
         Handler(operations.FAILOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
-        Handler(operations.CANCEL_SWITCHOVER, in_loop=CommandExecutor.unschedule_switchover),
+        Handler(operations.CANCEL_SWITCHOVER, in_loop=withdrawal.of_switchover),
         Handler(operations.PREWARM, beside_loop=prewarm.read_pages, check=checks.prewarm),
         Handler(operations.PROMISE, check=checks.promise),
         Handler(operations.FORGET, in_loop=CommandExecutor.forget),

@@ -11,7 +11,7 @@ from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 
 BUDGET = Seconds(0.5)
-FLUSHABLE = ("restart", "switchover")
+FLUSHABLE = ("reinit", "restart", "switchover")
 
 
 def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:

@@ -36,7 +36,7 @@ CONTROL = {
     "reinit": ("control.reinit:reinit", "Replace a member's data by a new clone."),
     "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
     "resume": ("control.pause:resume", "Turn automatic failover on again."),
-    "flush": ("control.flush:flush", "Cancel a scheduled restart or switchover."),
+    "flush": ("control.flush:flush", "Withdraw a switchover, restart or reinit that still waits."),
 }
 
 RARE_CONTROL = {

@@ -134,6 +134,8 @@ def _reinitialized(context: CommandContext, parameters: Parameters, output: Comm
 def _flushed(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterable[Table | str]:
     if parameters["words"][-1] == "switchover":
         done, already = "Success: scheduled switchover deleted", "No pending scheduled switchover"
+    elif parameters["words"][-1] == "reinit":
+        return output.pretty
     else:
         done, already = "Success: flush scheduled restart for member {}", "No scheduled restart for member {}"
     answer = _of_members(done, already=already, action="flush")

@@ -68,6 +68,8 @@ def _after_success(found: Retries, ended: JobState) -> Retries:
 
 def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
     job = ended.job
+    if ended.withdrawn:
+        return found
     if not job.backs_off:
         return found._replace(last_failure=ended.message)
     if ended.not_begun and (job.request_id or isinstance(job, Stop)) and not isinstance(job, Clone | Rebuild | Rewind):

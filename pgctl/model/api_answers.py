@@ -16,11 +16,13 @@ class ApiAnswer(StrEnum):
     RELOAD_SCHEDULED = "reload scheduled"
     SWITCHOVER_FAILED = "Switchover failed"  # the reason may follow it
     FAILOVER_FAILED = "Failover failed"  # likewise
+    STATUS_UNKNOWN = "status unknown"  # it follows "Switchover" or "Failover"
     ACCESS_DENIED = "Access is denied"
     CERTIFICATE_REQUIRED = "client certificate required"
     # These are pgctl's own, and the command line of an earlier release relies on them.
     RELOADED = "in effect"
     RESTART_UNFINISHED = "restart not finished"  # the time that has passed follows it
+    WITHDRAWN = "the request was withdrawn"
     FORGOTTEN = "forgotten"
     FILE_REFUSED = "the access file is refused"  # the reason follows it
     ASKS_NO_LOGIN = "this member does not ask who sends an order"  # it is part of a refusal
@@ -42,7 +44,7 @@ def recognize(text: str) -> ApiAnswer | None:
             return answer
     if text.endswith(ApiAnswer.BUSY):
         return ApiAnswer.BUSY
-    return ApiAnswer.ASKS_NO_LOGIN if ApiAnswer.ASKS_NO_LOGIN in text else None
+    return next((answer for answer in (ApiAnswer.ASKS_NO_LOGIN, ApiAnswer.STATUS_UNKNOWN) if answer in text), None)
 
 
 def reason(text: str) -> str:

@@ -18,6 +18,9 @@ from datetime import datetime
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import State
+
+UNCONFIRMED = "the request is deleted, but no leader has confirmed that this was in time"
 
 
 def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
@@ -70,6 +73,25 @@ def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
     if earlier is None or cluster.leader_name in (None, name) or earlier.candidate not in (None, name):
         return None
     return _describe(earlier)
+
+
+def against_withdrawal(cluster: Cluster, now: datetime) -> str | None:
+    """Returns why the DCS shows that the open request is past its point of no return, or None. The leader knows more."""
+    request = cluster.failover_request
+    if request is None or _is_for_later(request, now):
+        return None
+    if under_way(cluster, now) is None:
+        return f"it is too late: {cluster.leader_name} has the leader lock"
+    leader = cluster.leader_member
+    if leader is not None and leader.state == State.STOPPING:
+        return too_late(leader.name)
+    if cluster.leader is None and request.leader and request.scheduled_at is None:
+        return f"it is too late: {request.leader} no longer has the leader lock"
+    return None
+
+
+def too_late(name: str) -> str:
+    return f"it is too late: {name} has begun to stop its server"
 
 
 def _describe(request: FailoverRequest) -> str:

@@ -238,6 +238,23 @@ class Cluster:
             self.raw_delete("leader")
         self.raw_delete(f"members/{name}")
 
+    @contextmanager
+    def slow_checkpoint(self, name: str) -> Iterator[None]:
+        """No checkpoint ends meanwhile, so a planned stop of that server stays in its preparation."""
+        ((pid,),) = self.query(name, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    def wait_job(self, name: str, job: str) -> None:
+        def runs() -> bool:
+            state = self.api_document(name, "/explain").get("job") or {}
+            return state.get("name") == job and not state.get("ended")
+
+        self.wait(f"{name} runs the job {job}", runs)
+
     def kill_fence(self, name: str) -> None:
         for fence in fences(self.plan.path(name, "run")):
             process.send(fence, signal.SIGKILL)

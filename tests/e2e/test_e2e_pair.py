@@ -220,3 +220,20 @@ def test_a_major_upgrade_is_refused_and_a_silent_partner_sends_an_alert(pair: tu
         standby.lose_host("dr1")
         silence = f"no member of {standby.plan.scope} has answered"
         main.wait("the alert arrives", lambda: any(silence in body["text"] for body in webhook.received("degraded")), 120)
+
+
+def test_a_switch_is_withdrawn_while_it_is_prepared_and_can_be_requested_again(pair) -> None:
+    main, standby = pair
+    await_ready(main)
+    started = main.query("pg1", "SELECT pg_postmaster_start_time()")
+    with main.slow_checkpoint("pg1"):
+        switch = main.begin("switchover", "--to-cluster", standby.plan.scope, "--yes")
+        main.wait_job("pg1", "stop")
+        assert "was withdrawn" in succeeds(main, "flush", "switchover")
+    assert "the request was withdrawn" in switch.communicate(timeout=60)[1] and switch.returncode == 1
+    assert main.query("pg1", "SELECT pg_postmaster_start_time()") == started and not standby.writable("dr1")
+    await_ready(main)
+    succeeds(main, "switchover", "--to-cluster", standby.plan.scope, "--yes")
+    tell(standby, "after")
+    findings = json.loads(main.pgctl("status", "-f", "json").stdout)["findings"]
+    assert [each for each in findings if each["severity"] == "error"] == []

@@ -15,9 +15,9 @@ from pgctl.agent.commands import change_settings as settings_command
 from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.restart_schedule import RestartSchedule
+from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
-from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
@@ -63,7 +63,7 @@ class CommandExecutor:
 
     def __init__(
         self,
-        services: SharedServices,
+        services: Services,
         reload: Callable[[], tuple[str, ...]],
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
         begin_long: Callable[[Handler[Any, Any], Command[Any]], Reply | None],
@@ -78,8 +78,9 @@ class CommandExecutor:
         self._handlers = {handler.operation: handler for handler in handlers}
         self.store = services.store
         self.client = services.client
-        self._clock = services.clock
+        self.clock = services.clock
         self.name = services.name
+        self.jobs = services.jobs
         self._reload = reload
         self._rejected_parameters = rejected_parameters
         self._needs_restart = needs_restart
@@ -93,18 +94,21 @@ class CommandExecutor:
         self.current_request: MemberRequest | None = None
         """The request to restart, reinitialize or recover that the next cycle gets."""
         self._request_until = Instant(0)
+        self._begun: MemberRequest | None = None
+        """The last request for which a job has started."""
+        self._withdrawn_id = 0
         self._deferred: ReinitRequest | None = None
         """A reinitialization that the gate holds back. Its client has been answered, and it has no deadline."""
         self._last_job: JobState | None = None
-        self.ended = EndedRequests(self.name, self._clock)
-        self._schedule = RestartSchedule(self.ended)
+        self.ended = EndedRequests(self.name, self.clock)
+        self.schedule = RestartSchedule(self.ended)
         self._scheduled_request_id = 0
         self.config_request: ConfigRequest | None = None
         """The settings that a command stored last."""
 
     @property
     def scheduled(self) -> ScheduledRestart | None:
-        return self._schedule.restart
+        return self.schedule.restart
 
     @property
     def waiting_for_members(self) -> bool:
@@ -119,7 +123,7 @@ class CommandExecutor:
         """Seconds until this executor needs a cycle, for a scheduled restart, an event or to forget a member; else None."""
         if self.forgotten or self.ended.events:
             return _SEEN_AFTER
-        return self._schedule.wake_in(self._clock.wall())
+        return self.schedule.wake_in(self.clock.wall())
 
     def execute(self, command: Command[Any], view: View) -> None:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
@@ -127,7 +131,7 @@ class CommandExecutor:
         level = logging.DEBUG if operation.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
         log.log(level, "%s %s was requested", operation.method, operation.path)
         try:
-            self._until = Instant(self._clock.now() + view.settings.ttl / 3)
+            self._until = Instant(self.clock.now() + view.settings.ttl / 3)
             handler = self._handlers[operation]
             answer = handler.in_loop(self, command, view) if handler.in_loop else None
             if answer is None and handler.beside_loop:
@@ -145,6 +149,10 @@ class CommandExecutor:
             answer = Reply(500, "internal error: the member's log has the details")
         if answer is not None:
             command.reply(answer)
+
+    def answer_later(self, command: Command[Any], find_reply: FindReply) -> None:
+        """Answers the command after the first cycle in whose view `find_reply` finds a reply."""
+        self._pending.append(PendingReply(command, find_reply))
 
     # --- settings and the configuration -------------------------------------------------------------------------------
 
@@ -166,15 +174,15 @@ class CommandExecutor:
     def reload(self, command: Command[None], view: View) -> None:
         """Reloads. The answer waits until the server's files are written and its pending restarts are known."""
         left = self._reload()
-        since = self._clock.now()
-        self._pending.append(PendingReply(command, lambda view: results.reloaded(view, left, since)))
+        since = self.clock.now()
+        self.answer_later(command, lambda view: results.reloaded(view, left, since))
 
     def read_cluster(self) -> Cluster:
         return self.store.read(budget=self.budget())
 
     def budget(self, most: float = 10.0) -> Seconds:
         """A command may keep the loop from its cycles for a third of the TTL."""
-        left = self._until - self._clock.now()
+        left = self._until - self.clock.now()
         return Seconds(max(_LEAST, min(most, left)))
 
     # --- switchover and failover --------------------------------------------------------------------------------------
@@ -183,7 +191,7 @@ class CommandExecutor:
         cluster = self.read_cluster()
         request = command.body._replace(by=command.requested_by)
         at = request.scheduled_at
-        now = datetime.fromtimestamp(self._clock.wall(), UTC)
+        now = datetime.fromtimestamp(self.clock.wall(), UTC)
         failover = command.operation is operations.FAILOVER
         if not failover and request_conflicts.joins(cluster, request, now):
             return self.await_new_leader(command, request, cluster.leader_name)
@@ -202,15 +210,17 @@ class CommandExecutor:
     def write_request(self, cluster: Cluster, request: FailoverRequest) -> Applied | Rejected:
         """Stores a switchover or failover, and records the end of the one that it replaces."""
         written = self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
-        earlier = request_conflicts.outstanding(cluster, datetime.fromtimestamp(self._clock.wall(), UTC))
+        earlier = request_conflicts.outstanding(cluster, datetime.fromtimestamp(self.clock.wall(), UTC))
         if isinstance(written, Applied) and earlier is not None:
             self.ended.add("replaced", earlier, ended_by=request.by)
         return written
 
-    def _cancel_request(self, cluster: Cluster, command: Command[Any]) -> Applied | Rejected:
+    def cancel_request(self, cluster: Cluster, command: Command[Any]) -> Applied | Rejected:
+        """Deletes the stored switchover or failover, and records who has done that."""
         written = self.store.write_failover_request(None, expect=cluster.revision("failover"), budget=self.budget())
         if isinstance(written, Applied) and cluster.failover_request is not None:
             self.ended.add("cancelled", cluster.failover_request, ended_by=command.requested_by)
+            self._close_reason = ApiAnswer.WITHDRAWN
         return written
 
     def await_new_leader(self, command: Command[Any], request: FailoverRequest, former: str | None) -> Reply | None:
@@ -221,16 +231,6 @@ class CommandExecutor:
         )
         return None
 
-    def unschedule_switchover(self, command: Command[None], view: View) -> Reply:
-        cluster = self.read_cluster()
-        request = cluster.failover_request
-        if request is None or not (request.scheduled_at or request.schedule_error):
-            return Reply(404, "no switchover is scheduled")
-        written = self._cancel_request(cluster, command)
-        if isinstance(written, Rejected):
-            return Reply(409, f"the switchover was changed meanwhile: {written.reason}")
-        return Reply(200, "scheduled switchover deleted")
-
     def forget(self, command: Command[Forget], view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
         cluster = self.read_cluster()
@@ -239,7 +239,7 @@ class CommandExecutor:
             return Reply(409, why)
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
-            self._cancel_request(cluster, command)
+            self.cancel_request(cluster, command)
         self._pending.append(PendingReply(command, lambda view: gone_member.forgotten(view, name), forgets=name))
         return None
 
@@ -252,7 +252,7 @@ class CommandExecutor:
         if wanted.schedule:
             if self.scheduled is not None:
                 return Reply(409, "Another restart is already scheduled")
-            self._schedule.put(wanted)
+            self.schedule.put(wanted)
             return Reply(202, "Restart scheduled")
         if (busy := self.busy(view) or self._needed_as_candidate(view)) is not None:
             return Reply(503, busy)
@@ -263,14 +263,6 @@ class CommandExecutor:
             return Reply(503, f"not restarted: {why}")
         request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
         return self.await_job(command, request, results.restarted)
-
-    def unschedule_restart(self, command: Command[None], view: View) -> Reply:
-        if self.scheduled is None:
-            return Reply(404, "no restarts are scheduled")
-        if self._schedule.is_restarting:
-            return Reply(409, f"restart {ApiAnswer.BUSY}")
-        self._schedule.cancel(command.requested_by)
-        return Reply(200, "scheduled restart deleted")
 
     def reinitialize(self, command: Command[Reinitialize], view: View) -> Reply | None:
         force, from_leader, loss_accepted, keep_data = command.body
@@ -299,7 +291,7 @@ class CommandExecutor:
 
     def _needed_as_candidate(self, view: View) -> str | None:
         """Names the switchover or failover that keeps this member from stopping. The view may show one that has ended."""
-        now = datetime.fromtimestamp(self._clock.wall(), UTC)
+        now = datetime.fromtimestamp(self.clock.wall(), UTC)
         if view.cluster is None or request_conflicts.against_stop_of(view.cluster, self.name, now) is None:
             return None
         return request_conflicts.against_stop_of(self.read_cluster(), self.name, now)
@@ -317,13 +309,35 @@ class CommandExecutor:
         """Gives the request to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:
+            if self._withdrawn_id == request.id:
+                return Reply(503, ApiAnswer.WITHDRAWN)
             if view.job is not None and view.job.job.request_id == request.id:
                 return reply(view.job)
             return self._defer(view, request.id) or self._given_up(request.id)
 
         self._give_request(request, command.deadline)
-        self._pending.append(PendingReply(command, find))
+        self.answer_later(command, find)
         return None
+
+    def open_request(self, kind: type[MemberRequest]) -> MemberRequest | None:
+        """Returns the request of that kind which waits for its job, or whose job runs."""
+        if isinstance(self.current_request, kind):
+            return self.current_request
+        running = self.jobs.running
+        is_running = isinstance(self._begun, kind) and running is not None and running.job.request_id == self._begun.id
+        return self._begun if is_running else None
+
+    def withdraw(self, request: MemberRequest, by: str) -> bool:
+        """Ends an open request. Returns False if its job is past the point of no return."""
+        job = self.jobs.latest()
+        if job is not None and job.job.request_id == request.id and not self.jobs.withdraw():
+            return False
+        if request is self.current_request:
+            self.current_request = None
+        if self._withdrawn_id != request.id:
+            self._withdrawn_id = request.id
+            self.ended.add("cancelled", request, ended_by=by)
+        return True
 
     def _give_request(self, request: MemberRequest, until: Instant) -> None:
         if self.current_request is not None:
@@ -341,31 +355,31 @@ class CommandExecutor:
         return Reply(503, "the member is in no state to do this now") if self._late() else None
 
     def _late(self) -> bool:
-        return self._clock.now() > self._request_until - 0.5
+        return self.clock.now() > self._request_until - 0.5
 
     # --- after a cycle ------------------------------------------------------------------------------------------------
 
     def begin_scheduled(self, view: View) -> None:
         """Before a cycle: turns a scheduled restart that is due into a request, and drops one that is obsolete."""
-        self._schedule.restore(view)
-        if self._waiting_request is None and (restart := self._schedule.due_alone(view, self._clock.wall())):
+        self.schedule.restore(view)
+        if self._waiting_request is None and (restart := self.schedule.due_alone(view, self.clock.wall())):
             self._request_scheduled(restart, view)
 
     def _request_scheduled(self, restart: ScheduledRestart, view: View) -> None:
         within = scheduled_restart.STALE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
         self._scheduled_request_id = self.next_id
-        self._give_request(RestartRequest(self.next_id, restart.timeout, by=restart.by), Instant(self._clock.now() + within))
+        self._give_request(RestartRequest(self.next_id, restart.timeout, by=restart.by), Instant(self.clock.now() + within))
 
     def _take_turns(self, view: View, job: JobState | None) -> None:
         """Goes on with a scheduled restart of several members. That needs the view of a cycle that has just ended."""
         number = self._scheduled_request_id
         is_requested = self.current_request is not None and self.current_request.id == number
-        if self._schedule.is_restarting and not is_requested:
+        if self.schedule.is_restarting and not is_requested:
             if view.ended is not None and view.ended.job.request_id == number:
-                self._schedule.end_turn(succeeded=view.ended.achieved)
+                self.schedule.end_turn(succeeded=view.ended.achieved)
             elif job is None or job.job.request_id != number:
-                self._schedule.end_turn(succeeded=False)
-        if restart := self._schedule.due_in_turn(view, busy=self.busy(view) is not None):
+                self.schedule.end_turn(succeeded=False)
+        if restart := self.schedule.due_in_turn(view, busy=self.busy(view) is not None):
             self._request_scheduled(restart, view)
 
     def answer_pending(self, view: View, decision: Decision, job: JobState | None) -> None:
@@ -381,13 +395,15 @@ class CommandExecutor:
             answer = pending.find_reply(view)
             if answer is not None:
                 pending.command.reply(answer)
-            elif self._clock.now() < pending.command.deadline:
+            elif self.clock.now() < pending.command.deadline:
                 kept.append(pending)
         self._pending = kept
         begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
         expired = self._late() if self._waiting_request is not None else view.leads
         if begun or self._refusal is not None or expired:
-            if self.current_request is not None and not begun:
+            if begun:
+                self._begun = self.current_request
+            elif self.current_request is not None:
                 self.ended.add("dropped", self.current_request, why=self._refusal or "the member was in no state for it")
             self.current_request = None
         self._take_turns(view, job)

@@ -51,6 +51,9 @@ class Jobs:
         self._state: JobState | None = None
         self._cancelled = threading.Event()
         self._later_conf: ServerConfig | None = None
+        self._lock = threading.Lock()
+        """It guards changes of the state, so that either `withdraw` or the job's point of no return comes first."""
+        self._is_past_return = False
         self._pool = pool
         self._call: Call[None] | None = None
 
@@ -61,6 +64,7 @@ class Jobs:
             return f"{busy.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
         self._later_conf = None
+        self._is_past_return = not job.is_withdrawable
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
         try:
@@ -109,6 +113,15 @@ class Jobs:
         if running.irrevocable and self._clock.now() - running.started > PROMOTED_WITHIN:
             Call(self._end_server, "end of promotion")
 
+    def withdraw(self) -> bool:
+        """Cancels the job unless it has passed its point of no return. Returns whether it leaves the server running."""
+        with self._lock:
+            if self._state is None or self._is_past_return:
+                return False
+            self._state = replace(self._state, withdrawn=True)
+        self.cancel(ApiAnswer.WITHDRAWN)
+        return True
+
     def _end_server(self) -> None:
         try:
             deadline = Instant(self._clock.now() + _STOP_WITHIN)
@@ -136,8 +149,8 @@ class Jobs:
             took = show_duration(self._clock.now() - begun, compact=True)
             log.info("%s done  took=%s%s", job.name, took, f" {result}" if result else "")
         except PgctlError as error:
-            failure = error
-            log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, error.with_hint)
+            failure = NotBegun(ApiAnswer.WITHDRAWN) if self._state is not None and self._state.withdrawn else error
+            log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, failure.with_hint)
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
@@ -164,10 +177,16 @@ class Jobs:
 
     def _steps_of(self, cancelled: threading.Event) -> Steps:
         steps = replace(self._steps, cancelled=cancelled.is_set, change=self._change, later_conf=lambda: self._later_conf)
-        return replace(steps, server=steps.server.for_job(steps.tell, steps.cancelled))
+        return replace(steps, commit=self._commit, server=steps.server.for_job(steps.tell, steps.cancelled))
+
+    def _commit(self) -> bool:
+        with self._lock:
+            self._is_past_return = self._state is not None and not self._state.withdrawn
+            return self._is_past_return
 
     def _change(self, change: Callable[[JobState], JobState]) -> None:
         self.progressed_at = self._clock.now()
-        if self._state is not None:
-            self._state = replace(change(self._state), progressed_at=self.progressed_at)
+        with self._lock:
+            if self._state is not None:
+                self._state = replace(change(self._state), progressed_at=self.progressed_at)
         self._on_progress()

@@ -1,5 +1,6 @@
 """Requests to members' agents, and their results."""
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -90,8 +91,14 @@ def get(member: Member, path: str) -> ApiCall:
 def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
     """Shows which server restarts now and which ones follow, and records both for the message after Ctrl-C."""
     context.sent_requests[:] = [f"restart of {name}"]
+    context.withdrawal = ""
     context.not_begun = f"restart of {', '.join(later)}" if later else ""
     context.print_status(f"restarting {name}" + (f", then {', '.join(later)}" if later else ""))
+
+
+def note_withdrawal(context: CommandContext, scope: str, *words: str) -> None:
+    """Has Ctrl-C name the `pgctl flush` that withdraws the request which is about to be sent."""
+    context.withdrawal = f"Until the server begins to stop, `{shlex.join(('pgctl', 'flush', scope, *words))}` withdraws it."
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
@@ -181,6 +188,7 @@ def step(explanation: Mapping[str, object]) -> str | None:
 
 def restart(context: CommandContext, scope: str, member: Member, request: Restart, timeout: float) -> MemberResult:
     """Restarts a member's server, and prints each step that takes a while."""
+    note_withdrawal(context, scope, member.name, "restart")
     api_call = ApiCall.of(member, operations.RESTART, request)
     pending = context.client.begin(api_call, budget=context.budget(timeout))
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
@@ -189,6 +197,8 @@ def restart(context: CommandContext, scope: str, member: Member, request: Restar
     result = read_answer(answer)
     if result.answer is ApiAnswer.RESTART_UNFINISHED:
         result = _follow_restart(context, scope, member) or result._replace(outcome=RequestOutcome.UNKNOWN)
+    if result.answer is ApiAnswer.WITHDRAWN:
+        return result._replace(sentence=f"The restart of {member.name} was withdrawn.")
     if result.answer is ApiAnswer.RESTART_FAILED:
         return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result)}")
     return result.worded(RequestOutcome.DONE, f"The server on {member.name} was restarted.")

@@ -19,6 +19,7 @@ from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
 from pgctl.model import api_answers, election, event_text, failover_checks, health, holdups
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LEADER_CHANGES, Event
 from pgctl.model.failover_request import FailoverRequest
@@ -217,6 +218,7 @@ def run(
     operation: Operation[FailoverRequest, str] = operations.SWITCHOVER,
 ) -> SwitchoverResult:
     """Sends the request, and with `wait` follows it. `statuses` are fresh answers. Raises PgctlError, StoreUnreachable."""
+    member_operations.note_withdrawal(context, cluster.scope, "switchover")
     sent = _send(context, cluster, request, statuses or {}, operations.FAILOVER if action == "failover" else operation)
     if request.scheduled_at is not None and sent.wait_for_result(context.budget()) is None:
         detail = "the agent did not answer; `pgctl list` shows what is scheduled"
@@ -315,6 +317,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         request_seen = request_seen or now.failover_request is not None
         if promoted and seconds is None:
             seconds = context.clock.now() - sent.sent_at
+            context.withdrawal = ""
             deadline = context.deadline(_REJOIN_TIMEOUT)
         if missing is None:
             return _promoted(request.candidate, now, seconds)
@@ -339,11 +342,27 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
 def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -> str:
     """The leader's reason. It answers a cycle after the DCS shows the end; after a long step only its event has it."""
     answer = sent.wait_for_result(_REASON_WITHIN)
-    if sent.refusal is not None and sent.refusal.text:
+    is_outdated = answer is not None and answer.answer is ApiAnswer.STATUS_UNKNOWN
+    if sent.refusal is not None and sent.refusal.text and not is_outdated:
         return sent.refusal.text
-    events = (each for each in _events(following.read()) if each.what == "unfulfilled" and each not in _events(before))
-    known = next((each.why for each in events), "") or (answer and answer.text)
+    context = following.context
+    now = following.cluster
+    with suppress(StoreUnreachable):
+        now = context.read_until(
+            before.scope, context.deadline(_REASON_WITHIN), lambda now: bool(_recorded_end(before, now))
+        )
+    known = _recorded_end(before, now) or (None if is_outdated else answer and answer.text)
     return known or "the leader's agent gave it up; `pgctl explain` says why"
+
+
+def _recorded_end(before: Cluster, now: Cluster) -> str | None:
+    """Returns why the request has ended, if a new event says that."""
+    for event in (each for each in _events(now) if each not in _events(before)):
+        if event.what == "unfulfilled":
+            return event.why
+        if event.what == "cancelled" and event.request in LEADER_CHANGES:
+            return str(ApiAnswer.WITHDRAWN)
+    return None
 
 
 def _failed_promotions(before: Cluster, now: Cluster) -> str:

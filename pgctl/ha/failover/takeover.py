@@ -116,6 +116,7 @@ def refusal(view: ReadView) -> str | None:
     if (
         ended is not None
         and ended.not_begun
+        and not ended.withdrawn
         and isinstance(ended.job, Stop)
         and (request.switchover or not ended.job.optional)
     ):

@@ -159,7 +159,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
         return events
     if ended.job.event == "upgrade" and ended.ok:
         return events
-    if ended.job.event == "demotion" and ended.cut_off is None:
+    if ended.withdrawn or (ended.job.event == "demotion" and ended.cut_off is None):
         return events._replace(open_event=None)  # clients noticed nothing
     event = open_event.event._replace(
         failed="" if ended.achieved else quoting.clean(ended.message, longest=LONGEST), timeline=view.server.timeline

@@ -59,6 +59,11 @@ class Job:
         return isinstance(self, StartPrimary | Promote | RecoverBackup) or (isinstance(self, Restart) and self.primary)
 
     @property
+    def is_withdrawable(self) -> bool:
+        """Whether it begins with a preparation that changes nothing, and says when that is over."""
+        return isinstance(self, Stop | Restart | Rebuild)
+
+    @property
     def may_delete_first(self) -> bool:
         """Whether it asks for the permission to delete the member's data before a server runs on their replacement."""
         return False

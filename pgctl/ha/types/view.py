@@ -68,6 +68,8 @@ class JobState:
     """The clients that it has disconnected because they held it up, in words."""
     not_begun: bool = False
     """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
+    withdrawn: bool = False
+    """An operator has withdrawn its request in time, so its end is no failure."""
     still_starting: bool = False
     """It failed only because the server that it started is not up yet."""
     upgrade: UpgradeProgress | None = None

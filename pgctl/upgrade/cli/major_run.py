@@ -57,6 +57,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
     requested = cluster.upgrade
     context.sent_requests.append(f"the upgrade, which continues; `{_again(cluster.scope, requested)}` follows it")
+    context.withdrawal = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
     started, deadline, post_upgrade_done = context.clock.now(), context.deadline(LONGEST), requested.returns
     monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, requested))
     left_over: list[str] = []

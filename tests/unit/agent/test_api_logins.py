@@ -53,6 +53,7 @@ PERMITTED = {
     "POST /failover": EVERYDAY,
     "POST /restart": EVERYDAY,
     "DELETE /restart": EVERYDAY,
+    "DELETE /reinitialize": EVERYDAY,
     "POST /reload": EVERYDAY,
     "POST /pause": EVERYDAY,
     "DELETE /pause": EVERYDAY,

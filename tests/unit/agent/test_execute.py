@@ -12,6 +12,7 @@ from pgctl.agent.commands import results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.commands.scheduled_restart import Dropped, Turn
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.workers.jobs import Jobs
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
@@ -70,7 +71,13 @@ class CommandClient:
         store = ClusterStore(InprocStore(self.shared_store, "a", self.clock), "prod")
         self.long_commands: list[Command] = []
         self.executor = CommandExecutor(
-            SimpleNamespace(store=store, client=AllReachable(CtlSection()), clock=self.clock, name="a"),
+            SimpleNamespace(
+                store=store,
+                client=AllReachable(CtlSection()),
+                clock=self.clock,
+                name="a",
+                jobs=Jobs(SimpleNamespace(clock=self.clock)),
+            ),
             self.reload,
             self.rejected,
             self.begin_long,
@@ -591,6 +598,7 @@ def test_a_schedule_is_kept_once_begins_in_time_and_can_be_deleted(client: Comma
     client.clock.time += 5
     client.executor.begin_scheduled(view())
     assert client.restart_asked() > 0
+    assert client.order("DELETE", "/restart") is None and client.restart_asked() == 0, "its job had not begun"
     assert client.order("DELETE", "/restart") == Reply(404, "no restarts are scheduled")
 
 
@@ -654,3 +662,25 @@ def test_a_request_that_is_not_carried_out_leaves_an_event(client: CommandClient
         ("cancelled", "restart", "", ""),
         ("dropped", "restart", "", ""),
     ]
+
+
+@pytest.mark.parametrize("path", ["/restart", "/reinitialize"])
+def test_a_request_that_waits_for_its_job_is_withdrawn(client, path):
+    assert client.order("DELETE", path).status == 404
+    assert client.order("POST", path, {}) is None
+    assert client.order("DELETE", path) is None and client.executor.current_request is None
+    assert [event.what for event in client.executor.ended.events] == ["cancelled"]
+    client.finish_cycle(view())
+    assert [(reply.status, reply.body) for reply in client.replies[1:]] == [
+        (503, "the request was withdrawn"),
+        (200, "the request was withdrawn"),
+    ]
+
+
+def test_only_the_leader_promises_that_a_switchover_under_way_is_withdrawn(client):
+    client.write("leader", "b")
+    client.write("failover", '{"leader": "b"}')
+    client.write("members/b", '{"state": "stopping"}')
+    assert client.order("DELETE", "/switchover").status == 409 and client.executor.read_cluster().failover_request
+    client.write("members/b", '{"state": "running"}')
+    assert client.order("DELETE", "/switchover").status == 202 and not client.executor.read_cluster().failover_request

@@ -537,7 +537,7 @@ def test_flush_restart_cancels_what_is_scheduled(prod: FakeCluster) -> None:
     assert result.exit_code == 0
     assert "The scheduled restart of b was cancelled." in result.stdout
     assert "No restart of c is scheduled." in result.stdout
-    assert not prod.agent("c").changes()
+    assert prod.agent("c").changes() == [("DELETE", "/restart", {})], "its key would not show a restart that waits"
 
 
 def test_flush_switchover_asks_the_leader_then_the_store(prod: FakeCluster) -> None:

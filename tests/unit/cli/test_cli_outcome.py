@@ -64,3 +64,10 @@ def test_start_is_no_success_while_the_primary_is_down(prod, impatient):
     prod.member("a", "primary", state="crashed")
     result = prod.run("start")
     assert result.exit_code == 3 and "the server of a does not serve" in result.stderr
+
+
+def test_flush_makes_no_promise_for_a_leader_that_knows_only_scheduled_switchovers(prod):
+    prod.put("failover", {"leader": "a", "member": "b"})
+    prod.agent("a").answers["DELETE", "/switchover"] = (404, "no switchover is scheduled")
+    result = prod.run("flush", "switchover")
+    assert result.exit_code == 3 and "may still happen" in result.stdout and prod.get("failover") == {}

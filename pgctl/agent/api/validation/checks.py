@@ -53,7 +53,7 @@ def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
         return None
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
     action = "Switchover" if change.body.leader else "Failover"
-    return TimeLimit(limit, action + " status unknown after {} seconds; operation may still be in progress")
+    return TimeLimit(limit, f"{action} {ApiAnswer.STATUS_UNKNOWN}" + " after {} seconds; operation may still be in progress")
 
 
 def prewarm(change: ChangeRequest[Prewarm]) -> TimeLimit:

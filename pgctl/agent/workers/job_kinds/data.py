@@ -29,6 +29,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     can_set_aside = job.own_wal and server.check_set_aside(required=not job.requested)
     data_go_first = _plan(steps, job, can_set_aside=can_set_aside)
     keep = can_set_aside and not data_go_first
+    steps.pass_point_of_no_return()
     if job.own_wal and not job.former and job.source is not None:
         steps.note_own_wal(job.source)
     steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade

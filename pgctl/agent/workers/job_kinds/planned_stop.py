@@ -35,6 +35,7 @@ def prepare(
         _checkpoint(steps, checkpoint_within)
         return
     _settle(steps, checkpoint_within, candidate, longest_replay)
+    steps.check_not_cancelled()
     begun = steps.clock.now()
     if _end_transactions(steps) or steps.clock.now() - begun >= holdups.BRIEFLY:
         _settle(steps, checkpoint_within, candidate, longest_replay)

@@ -38,6 +38,7 @@ def restart(steps: Steps, job: Restart) -> str:
         if job.primary:
             steps.leave_server_to_rules()
         planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
+    steps.pass_point_of_no_return()
     with steps.clients_waiting(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
@@ -80,6 +81,7 @@ def stop(steps: Steps, job: Stop) -> str:
         )
         if job.optional and job.other_site:
             planned_stop.send_padding_ahead(steps, job.candidate)
+    steps.pass_point_of_no_return()
     if job.keep:
         server.keep_data()
     with steps.clients_waiting(job.handover):

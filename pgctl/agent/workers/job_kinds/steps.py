@@ -11,6 +11,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model import holdups
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.events import LostWal
 from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
@@ -50,6 +51,8 @@ class Steps:
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
     later_conf: Callable[[], ServerConfig | None] = lambda: None
     """Returns the configuration that a cycle has written since this job began, if one has."""
+    commit: Callable[[], bool] = lambda: True
+    """Makes the job's request final. Returns False if that was withdrawn first."""
 
     def after(self, seconds: float) -> Instant:
         return Instant(self.clock.now() + seconds)
@@ -71,9 +74,21 @@ class Steps:
 
     def take_server_back(self) -> None:
         """Ends `leave_server_to_rules`, right before the stop. Raises NotBegun if a rule needs the server meanwhile."""
+        self.check_not_cancelled()
+        self.change(lambda state: replace(state, taken=None))
+
+    def check_not_cancelled(self) -> None:
+        """Raises NotBegun, so that clients are not disturbed for a stop that will not happen."""
         if self.cancelled():
             raise NotBegun("the server was not stopped for it, because the agent had something more urgent to do")
-        self.change(lambda state: replace(state, taken=None))
+
+    def pass_point_of_no_return(self) -> None:
+        """From now on the request cannot be withdrawn. Raises NotBegun if it was.
+
+        It comes before the pause of the poolers and the before_stop script, because clients may notice those.
+        """
+        if not self.commit():
+            raise NotBegun(ApiAnswer.WITHDRAWN)
 
     # --- progress -----------------------------------------------------------------------------------------------------
 

@@ -1,4 +1,6 @@
-"""`pgctl flush`: cancel a scheduled restart or switchover."""
+"""`pgctl flush`: withdraw a switchover, a restart or a reinitialization before its point of no return."""
+
+from collections.abc import Sequence
 
 import click
 
@@ -8,73 +10,129 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Rejected
+from pgctl.model import request_conflicts
+from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.member import Member, State
+from pgctl.model.values.pair import Step
 from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.rest import operations
 
 
 @options.command("flush")
 @click.argument(
-    "words", nargs=-1, metavar="[CLUSTER] [MEMBER]... {restart|switchover}", shell_complete=choices.what_to_flush
+    "words", nargs=-1, metavar="[CLUSTER] [MEMBER]... {restart|switchover|reinit}", shell_complete=choices.what_to_flush
 )
 @options.role()
 @options.force
 def flush(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
-    """Cancel a scheduled restart or switchover.
+    """Withdraw a switchover, restart or reinit that still waits.
 
-    `restart` applies to the named members, by default to all.
+    A request can be withdrawn while it is scheduled or being prepared, until the server begins to stop for it. The command
+    ends when the agent has confirmed that, and fails if it is too late. `switchover` also withdraws a failover. `restart`
+    and `reinit` apply to the named members, by default to all.
     """
     what = words[-1] if words else ""
     if what not in choices.FLUSHABLE:
         raise UsageError(
-            "the last word must be restart or switchover", hint=f"Such as `{' '.join(('pgctl flush', *words))} restart`."
+            "the last word must be restart, switchover or reinit",
+            hint=f"Such as `{' '.join(('pgctl flush', *words))} restart`.",
         )
     cluster, names = target.read_target(context, words[:-1])
     if what == "switchover":
-        results: tuple[MemberResult, ...] = (_cancel_switchover(context, cluster),)
-    else:
+        results = [_cancel_switchover(context, cluster)]
+    elif what == "restart":
         results = _cancel_restarts(context, target.select_members(cluster, names, role), force)
+    else:
+        what = "reinitialization"
+        context.sent_requests.append("withdrawal of the reinitialization")
+        members = target.select_members(cluster, names, role)
+        results = list(map(_explain, member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)))
     return context.print_output(member_operations.render([_with_sentence(result, what) for result in results]))
 
 
 def _with_sentence(result: MemberResult, what: str) -> MemberResult:
-    result = result.worded(RequestOutcome.ALREADY, f"No {what} of {result.member} is scheduled.")
+    subject = f"{what} of {result.member}"
+    if result.answer is ApiAnswer.WITHDRAWN:
+        return result._replace(sentence=f"The {subject} was withdrawn.")
     how = "" if result.status is not None else " in the DCS itself, because no agent answered"
-    return result.worded(RequestOutcome.DONE, f"The scheduled {what} of {result.member} was cancelled{how}.")
+    sentences = {
+        RequestOutcome.DONE: f"The scheduled {subject} was cancelled{how}.",
+        RequestOutcome.ALREADY: f"No {subject} is {'requested' if what == 'reinitialization' else 'scheduled'}.",
+        RequestOutcome.REFUSED: f"The {subject} was not withdrawn: {result.text}.",
+        RequestOutcome.UNKNOWN: f"The {subject} may still happen: {result.text}. See `pgctl status`.",
+    }
+    return result._replace(sentence=sentences.get(result.outcome, ""))
 
 
-def _cancel_restarts(context: CommandContext, members: tuple[Member, ...], force: bool) -> tuple[MemberResult, ...]:
+def _explain(result: MemberResult) -> MemberResult:
+    """Rewords an agent's answer. 404 is a success, because nothing is requested any more."""
+    if result.status == 404:
+        return result._replace(outcome=RequestOutcome.ALREADY)
+    if result.is_unsupported:
+        return result._replace(outcome=RequestOutcome.REFUSED, text="Patroni and earlier releases of pgctl cannot do that")
+    if result.answer is ApiAnswer.BUSY:
+        return result._replace(text=request_conflicts.too_late(result.member))
+    if result.outcome is RequestOutcome.SCHEDULED:
+        return result._replace(outcome=RequestOutcome.UNKNOWN)
+    return result
+
+
+def _cancel_restarts(context: CommandContext, members: Sequence[Member], force: bool) -> list[MemberResult]:
+    """Asks every member, because its key does not show a restart that waits. patronictl asks only for scheduled ones."""
     scheduled = [member for member in members if member.scheduled_restart is not None]
-    others = tuple(
-        MemberResult(member.name, RequestOutcome.ALREADY, "no restart is scheduled")
-        for member in members
-        if member.scheduled_restart is None
-    )
-    if not scheduled:
-        return others
-    if not force:
+    if scheduled and not force:
         prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
-    context.sent_requests.append("cancelling of scheduled restarts")
-    return (*others, *map(_accept_missing, member_operations.send(context, scheduled, operations.CANCEL_RESTART, None)))
+    context.sent_requests.append("cancelling of restarts")
+    sent = member_operations.send(context, members if context.own_words else scheduled, operations.CANCEL_RESTART, None)
+    answers = {result.member: _explain(result) for result in sent}
+    others = [member for member in members if member not in scheduled]
+    results = [_of_unscheduled(context, member, answers.get(member.name)) for member in others]
+    return [*results, *(answers[member.name] for member in scheduled)]
 
 
-def _accept_missing(result: MemberResult) -> MemberResult:
-    """Treats 404 as success: nothing is scheduled any more."""
-    return result._replace(outcome=RequestOutcome.ALREADY) if result.status == 404 else result
+def _of_unscheduled(context: CommandContext, member: Member, answer: MemberResult | None) -> MemberResult:
+    """Returns the result for a member whose key has no scheduled restart. That stands unless its agent knows better."""
+    if answer is not None and answer.status in (200, 409):
+        return answer
+    if answer is not None and member.state == State.RESTARTING:
+        if answer.outcome is not RequestOutcome.ALREADY:
+            return answer
+        context.warn(f"{member.name} was restarting, and its agent has not withdrawn that")
+    return MemberResult(member.name, RequestOutcome.ALREADY, "no restart is scheduled")
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
-    """Cancels the switchover through an agent, or in the DCS itself if no agent answers."""
-    request = cluster.failover_request
-    if request is None or not (request.scheduled_at or request.schedule_error):
-        return MemberResult(cluster.scope, RequestOutcome.ALREADY, "no switchover is scheduled")
-    context.sent_requests.append(f"cancelling of the switchover of {cluster.scope}")
+    """Cancels the switchover through an agent, or in the DCS itself if no agent can."""
+    scope = cluster.scope
+    pair = cluster.settings.pair
+    if pair is not None and pair.step is Step.HANDED_OVER and cluster.failover_request is None:
+        return MemberResult(scope, RequestOutcome.REFUSED, f"it is too late: {scope} has handed over to {pair.partner}")
+    to_partner = pair is not None and bool(pair.stopping)
+    if cluster.failover_request is None and not to_partner:
+        if pair is not None and not pair.is_primary:
+            context.warn(f"a switchover from {pair.partner} to {scope} can be withdrawn only on a member of {pair.partner}")
+        return MemberResult(scope, RequestOutcome.ALREADY, "no switchover is scheduled")
+    if (why := request_conflicts.against_withdrawal(cluster, context.local_time())) is not None:
+        return MemberResult(scope, RequestOutcome.REFUSED, why)
+    is_under_way = to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
+    context.sent_requests.append(f"cancelling of the switchover of {scope}")
     answered = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
-    if answered is not None:
-        return _accept_missing(answered)._replace(member=cluster.scope)
+    # Patroni and earlier releases know only of scheduled requests, and delete one without regard to its progress.
+    if answered is not None and is_under_way and answered.status == 200 and answered.answer is not ApiAnswer.WITHDRAWN:
+        return MemberResult(scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
+    if answered is not None and not (is_under_way and answered.status == 404):
+        return _explain(answered)._replace(member=scope)
+    if to_partner:
+        return MemberResult(scope, RequestOutcome.UNKNOWN, "the leader's agent has not withdrawn it")
+    return _delete_request(context, cluster, is_under_way=is_under_way)
+
+
+def _delete_request(context: CommandContext, cluster: Cluster, *, is_under_way: bool) -> MemberResult:
     store = context.store(cluster.scope)
     written = store.write_failover_request(None, expect=cluster.revision("failover"), budget=context.budget())
     if isinstance(written, Rejected):
         return MemberResult(cluster.scope, RequestOutcome.REFUSED, "the switchover changed meanwhile")
+    if is_under_way:
+        return MemberResult(cluster.scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
     return MemberResult(cluster.scope, RequestOutcome.DONE, "no agent answered: cancelled in the DCS itself")

@@ -96,6 +96,7 @@ def reinit(
         forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps, *risks)
     before = _read_before(context, members) if wait else {}
     context.sent_requests.append(f"reinitialization of {listed}")
+    member_operations.note_withdrawal(context, cluster.scope, *(member.name for member in members), "reinit")
     results = _request(context, members, body, plans)
     if wait:
         started = [
@@ -169,7 +170,8 @@ def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str
 
 def _last_attempt(explanation: Mapping[str, object]) -> Mapping[str, object]:
     """Returns the member's event of its last reinitialization, or an empty one."""
-    attempts = [event for event in json_values.rows(explanation.get("deeds")) if event.get("what") == "reinitialize"]
+    events = json_values.rows(explanation.get("deeds"))
+    attempts = [event for event in events if "reinitialize" in (event.get("what"), event.get("request"))]
     return attempts[-1] if attempts else {}
 
 
@@ -206,6 +208,8 @@ def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) 
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     attempt = _last_attempt(explanation)
+    if attempt.get("what") == "cancelled" and attempt != before.attempt:
+        return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
     if attempt.get("failed") and attempt != before.attempt:  # its server may run again by now, on the former data
         return RequestOutcome.FAILED, str(explanation.get("last_failure") or attempt["failed"])
     if explanation.get("withheld"):

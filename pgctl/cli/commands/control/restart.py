@@ -252,10 +252,10 @@ def _restart(
     timeout = member_operations.longest_restart(settings, start_timeout)
     results: list[MemberResult] = []
     others: set[str] = set()
-    down: str | None = None
+    why_ended: str | None = None
     for place, member in enumerate(members):
-        if down is not None:
-            result = MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up as configured")
+        if why_ended is not None:
+            result = MemberResult(member.name, RequestOutcome.SKIPPED, why_ended)
         else:
             later = [each.name for each in members[place + 1 :]]
             member_operations.announce_restart(context, member.name, later)
@@ -266,7 +266,10 @@ def _restart(
                 result = _restart_in_turn(
                     context, cluster.scope, member, turn, timeout, others, last=member.name not in later
                 )
-            down = member.name if left_down(result) else None
+            if result.answer is ApiAnswer.WITHDRAWN:
+                why_ended = f"the restart of {member.name} was withdrawn"
+            elif left_down(result):
+                why_ended = f"{member.name} did not come up as configured"
         results.append(result)
         if not (options.force and options.pending and result.outcome not in SUCCESSFUL):
             context.print_message(member_operations.describe(result))
