@@ -17,7 +17,6 @@ from pgctl import __version__
 from pgctl.agent import refusal
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
-from pgctl.agent.this_host import store_section
 from pgctl.agent.wiring import Agent
 from pgctl.config import check, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Problem
@@ -155,7 +154,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
         logs.check(configuration.log)
     except ConfigError as error:
         yield Problem("log", f"{error.message}: {error.detail}" if error.detail else error.message)
-    section = store_section(configuration)
+    section = configuration.store
     missing = [path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)]
     try:
         if missing and section.kind != "sqlite":  # whose file the first agent creates

@@ -5,7 +5,6 @@ from contextlib import closing, suppress
 from datetime import UTC, datetime
 from functools import partial
 
-from pgctl.agent import this_host
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.config import local
@@ -32,7 +31,7 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
         clock = SystemClock()
         clean = partial(quoting.clean, secrets=tuple(configuration.secrets.values()))
         failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
-        with closing(factory.open_store(this_host.store_section(configuration), clock)) as opened:
+        with closing(factory.open_store(configuration.store, clock)) as opened:
             store = ClusterStore(opened, configuration.agent.scope)
             _append(store, store.read(budget=_WITHIN), clock, configuration.agent.name, failure)
 

@@ -20,7 +20,7 @@ def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, 
     agent = last.agent._replace(tags=fresh.agent.tags, site=fresh.agent.site)
     postgres = replace(fresh.postgres, data_dir=last.postgres.data_dir, config_dir=last.postgres.config_dir)
     differing = {"name, scope or run_dir": agent != fresh.agent, "data_dir or config_dir": postgres != fresh.postgres}
-    kept = fresh._replace(agent=agent, postgres=postgres)
+    kept = fresh._replace(agent=agent, postgres=postgres, store=fresh.store._replace(scope=last.store.scope))
     return kept, tuple(name for name, differs in differing.items() if differs)
 
 

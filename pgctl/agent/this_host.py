@@ -28,7 +28,7 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
     data_dir = configuration.postgres.data_dir
     return Platform(
         clock=clock,
-        store=factory.open_store(store_section(configuration), clock),
+        store=factory.open_store(member_section(configuration), clock),
         server=Server(
             configuration.postgres,
             section.scope,
@@ -48,6 +48,9 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
     )
 
 
-def store_section(configuration: Configuration) -> StoreSection:
-    """Returns the configuration's section for the DCS, with the names of the cluster and of this member filled in."""
-    return configuration.store._replace(scope=configuration.agent.scope, member=configuration.agent.name)
+def member_section(configuration: Configuration) -> StoreSection:
+    """Returns the DCS's section with this member's identity, which is only for the store of the running agent.
+
+    Such a store also maintains what clients find the member by: its service in Consul, or the labels of its pod.
+    """
+    return configuration.store._replace(member=configuration.agent.name)

@@ -308,11 +308,10 @@ class Agent:
         last, kind = self._configuration.store, fresh.store.kind
         if not reload.same_store(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
-        section = this_host.store_section(fresh)
         try:
-            with closing(factory.open_store(section, self.services.clock)) as trial:
+            with closing(factory.open_store(fresh.store, self.services.clock)) as trial:
                 trial.snapshot(budget=Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6)))
-            if self.services.store.log_in_with(section) or fresh.store == last:
+            if self.services.store.log_in_with(this_host.member_section(fresh)) or fresh.store == last:
                 return fresh.store, ()
         except (StoreUnreachable, ConfigError) as error:
             return last, (f"{kind}: the DCS cannot be read with it ({error}); correct that, and reload again",)

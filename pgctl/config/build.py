@@ -127,7 +127,7 @@ def store(reader: Reader) -> StoreSection:
     if kind == "kubernetes" and not isinstance(options.get("labels"), Mapping):
         reader.report("kubernetes.labels", "is missing")
     namespace = reader.text("namespace", "service")
-    return StoreSection(kind, dict(options), namespace, reader.text("scope"), reader.text("name"))
+    return StoreSection(kind, dict(options), namespace, reader.text("scope"))
 
 
 def ctl(reader: Reader) -> CtlSection:

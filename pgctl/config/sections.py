@@ -130,6 +130,7 @@ class StoreSection(NamedTuple):
     namespace: str = "service"
     scope: str = ""
     member: str = ""
+    """The member that the store acts as. No configuration sets it: only the running agent does, for its own store."""
 
     def __repr__(self) -> str:
         return f"StoreSection({self.kind})"

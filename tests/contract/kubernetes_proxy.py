@@ -106,7 +106,7 @@ def between(server: KubeApi) -> Iterator[KubernetesProxy]:
             self.end_headers()
             self.wfile.write(body)
 
-        do_GET = do_POST = do_PATCH = _pass_on
+        do_GET = do_POST = do_PATCH = do_PUT = do_DELETE = _pass_on
 
     listener = Listener(("127.0.0.1", 0), Handler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

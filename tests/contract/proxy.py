@@ -15,6 +15,8 @@ class Proxy:
         """Seconds by which each piece is late, in each direction."""
         self.deaf = False
         """Requests arrive; what the server answers is lost, and the connection stays open."""
+        self.sent: list[bytearray] | None = None
+        """If it is a list, it gets what clients send on each new connection."""
         self._target = target
         self._listener = socket.create_server((address, 0))
         self._open: set[socket.socket] = set()
@@ -62,8 +64,13 @@ class Proxy:
             self._open -= {near, far}
 
     def _pump(self, source: socket.socket, target: socket.socket, answers: bool) -> None:
+        record = None
+        if self.sent is not None and not answers:
+            self.sent.append(record := bytearray())
         with contextlib.suppress(OSError):  # cut
             while piece := source.recv(65536):
+                if record is not None:
+                    record += piece
                 time.sleep(self.delay)
                 if not (answers and self.deaf):
                     target.sendall(piece)

@@ -494,6 +494,16 @@ def test_a_service_is_registered_again_with_an_agent_that_has_lost_its_data(
         assert service(agent, "prod/a") is not None
 
 
+def test_an_agent_that_starts_leaves_the_service_of_a_running_server(server: Consul, opened: Open) -> None:
+    opened(server, "n8", register_service=True).put("members/n8", document("primary"), ttl=TTL, budget=SOON)
+    starting = opened(server, "n8", register_service=True)
+    starting.snapshot(budget=SOON)
+    starting.put("members/n8", document("primary", "starting"), ttl=TTL, budget=SOON)
+    assert service(server, "prod/n8") is not None
+    starting.put("members/n8", document("primary", "stopped"), ttl=TTL, budget=SOON)
+    assert service(server, "prod/n8") is None
+
+
 def test_a_service_whose_option_was_turned_off_is_taken_away(server: Consul, opened: Open) -> None:
     on, off = opened(server, "n9", register_service=True), opened(server, "n9", register_service=False)
     on.put("members/n9", document("replica"), ttl=TTL, budget=SOON)

@@ -1,5 +1,7 @@
 """Consul as people run it: each member asks the agent on its own host, which is stopped, upgraded and lost."""
 
+import json
+import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,6 +12,8 @@ from tests.contract import services_consul
 from tests.contract.services import wait_for
 from tests.contract.services_consul import Consul
 from tests.e2e import cluster as clusters
+from tests.e2e import fork_server
+from tests.e2e.cluster import PATIENCE, STEADY
 from tests.e2e.served import Outside, ServedCluster
 from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
@@ -76,3 +80,79 @@ def test_a_primary_whose_consul_agent_is_gone_is_replaced_once_it_has_stopped(ho
         hosts.wait_healthy()
     note("consul: its agent gone", writer)
     assert detector.overlaps == () and writer.lost() == ()
+
+
+RULES = """
+key_prefix "service/demo/" { policy = "write" }
+session_prefix ""          { policy = "write" }
+node "pgctl-sessions"      { policy = "write" }
+service "demo"             { policy = "write" }
+"""
+"""Those of docs/reference/dcs.md."""
+
+
+@pytest.fixture
+def registered(tmp_path: Path) -> Iterator[ServedCluster]:
+    """Two members that register their services, in a Consul that denies what their token does not allow."""
+    if reason := clusters.why_not("sqlite"):
+        pytest.skip(reason)
+    master = str(uuid.uuid4())
+    acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": master, "agent": master}}
+    with services_consul.deployed(tmp_path, settings={"acl": acl}, token=master) as consul:
+        policy = consul.ask("PUT", "/v1/acl/policy", json.dumps({"Name": "members", "Rules": RULES}).encode())
+        token = consul.ask("PUT", "/v1/acl/token", json.dumps({"Policies": [{"ID": policy["ID"]}]}).encode())
+        options = {"port": consul.port, "token": token["SecretID"], "register_service": True, "service_check_interval": "1s"}
+        store = Outside("consul", consul, options)
+        with ServedCluster(str(tmp_path / "cluster"), store, settings=STEADY, nodes=2, head_start=True).running() as cluster:
+            yield cluster
+
+
+def primaries(cluster: ServedCluster) -> tuple[str, ...]:
+    """Returns the members to whose ports the catalog sends a client that asks for the primary."""
+    entries = cluster.server_of_store.ask("GET", "/v1/health/service/demo?tag=primary&passing")
+    ports = {entry["Service"]["Port"] for entry in entries}
+    return tuple(node.name for node in cluster.plan.nodes if node.port in ports)
+
+
+class CatalogWriter(Writer):
+    """Asks the catalog before each row."""
+
+    def _members(self) -> tuple[str, ...]:
+        return primaries(self._cluster)
+
+    def _write(self, member, session) -> bool:
+        if member not in self._members():
+            self.failed += 1
+            return False
+        return super()._write(member, session)
+
+
+def test_a_client_of_the_catalog_keeps_writing_while_commands_run_on_the_primarys_host(registered: ServedCluster) -> None:
+    cluster = registered
+    (candidate,) = cluster.replicas()
+
+    def run(*words: str) -> int:
+        """Returns how often the client was interrupted."""
+        before = writer.failed
+        done = cluster.pgctl(*words, on=cluster.wait_leader())
+        assert done.returncode == 0, done.stdout + done.stderr
+        writer.wait_more(20)
+        return writer.failed - before
+
+    with CatalogWriter(cluster) as writer:
+        assert run("list") == 0
+        run("switchover", "--candidate", candidate, "--force")
+        assert writer.acknowledged[-1].member == candidate
+        assert run("history") == 0
+        second_agent = fork_server.run(fork_server.AGENT, [cluster.plan.agent_file(cluster.plan.node(candidate))], PATIENCE)
+        assert second_agent.returncode == 1 and primaries(cluster) == (candidate,)
+        assert run("edit-config", "--pg", "shared_buffers=24MB", "--force") == 0
+        run("restart", "--pending", "--force")
+        assert all(cluster.query(name, "SHOW shared_buffers") == [("24MB",)] for name in cluster.names)
+        assert not any("no longer has the service" in cluster.log(name) for name in cluster.names)
+
+        leader = cluster.wait_leader()
+        cluster.server_of_store.ask("PUT", f"/v1/agent/service/deregister/demo/{leader}")
+        cluster.wait("the agent misses its service", lambda: "no longer has the service" in cluster.log(leader))
+        writer.wait_more(20)
+    assert writer.lost() == ()

@@ -95,9 +95,13 @@ class Writer:
         self.acknowledged.append(Acknowledged(number, sent, time.monotonic(), member))
         return True
 
+    def _members(self) -> tuple[str, ...]:
+        """The members that it tries."""
+        return self._cluster.names
+
     def _find(self) -> tuple[str, Connection | None]:
         """A session on a member that accepts writes, as libpq finds it."""
-        for name in self._cluster.names:
+        for name in self._members():
             try:
                 session = self._cluster.connect(name)
                 with session.cursor() as cursor:

@@ -110,6 +110,10 @@ class ConsulClient:
         """Registers a service with the agent; `service` holds the arguments of python-consul's `register`."""
         self._ask(lambda agent: base.Consul.Agent.Service(agent).register(**service), end)
 
+    def has_service(self, service: str, *, end: Instant) -> bool:
+        """Whether the agent has the service of that id."""
+        return bool(self._ask(lambda agent: service in base.Consul.Agent(agent).services(), end))
+
     def deregister(self, service: str, *, end: Instant) -> None:
         """Removes the service. A missing service is not an error."""
         self._ask(lambda agent: base.Consul.Agent.Service(agent).deregister(service), end)

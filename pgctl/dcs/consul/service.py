@@ -2,10 +2,14 @@
 
 This helps clients and is not part of the lease. It happens after the key is written and takes at most a second. A failure is
 retried later.
+
+Nothing is sent until this process has written that the member runs or has stopped. So an agent that starts beside a running
+server, or refuses to start, leaves the registration as it finds it.
 """
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import StoreSection
@@ -24,6 +28,8 @@ _ROLES = {"primary": ("primary", "master"), "replica": ("replica",), "standby_le
 _WITHIN = Seconds(1.0)
 _PAUSE = Seconds(10.0)
 """Seconds before the next try."""
+_VERIFY_EVERY = Seconds(5.0)
+"""Seconds between two checks that Consul still has the service."""
 _LONGEST_NAME = 230
 
 
@@ -38,42 +44,64 @@ class ConsulService:
         """False removes an earlier registration. None means not configured: nothing is done."""
         self._wanted: Mapping[str, object] | None = None
         """The desired registration, or None."""
-        self._up_to_date = self._registered is None
+        self._is_decided = False
+        self._is_pending = False
         self._retry_at = Instant(0.0)
+        self._verify_at = Instant(0.0)
 
     def member_written(self, member: str, text: str, ttl: Seconds, *, end: Instant) -> None:
         """Updates the registration after a member key was written, if the key is this member's."""
         if member != self._section.member or self._registered is None:
             return
-        before, document = self._wanted, member_document.read_member(member, text)
-        if self._registered and document.state == "running":
-            self._wanted = registration(self._section, document, ttl) or before
-        elif document.state == "stopped" or not self._registered:
-            self._wanted = None
-        self._up_to_date = self._up_to_date and self._wanted == before
+        document = member_document.read_member(member, text)
+        if document.state == "stopped" or not self._registered:
+            self._want(None)
+        elif document.state == "running" and (wanted := registration(self._section, document, ttl)):
+            self._want(wanted)
         self.catch_up(end=end)
+
+    def _want(self, wanted: Mapping[str, object] | None) -> None:
+        if wanted != self._wanted or not self._is_decided:
+            self._wanted = wanted
+            self._is_decided = True
+            self._is_pending = True
 
     def note_outage(self) -> None:
         """Notes that the Consul agent did not answer. If it restarts without its data, it has forgotten the service."""
-        self._up_to_date = self._registered is None
+        self._is_pending = self._is_decided
 
     def catch_up(self, *, end: Instant) -> None:
-        """Sends a pending change, unless the last attempt failed a moment ago."""
+        """Sends a pending change, and restores a service that has vanished, unless the last attempt failed a moment ago."""
         now = self._clock.now()
-        if self._up_to_date or now < self._retry_at:
+        if now < self._retry_at:
             return
-        wanted, soon = self._wanted, Instant(min(end, now + _WITHIN))
+        soon = Instant(min(end, now + _WITHIN))
+        if not self._is_pending and not self._has_vanished(soon):
+            return
+        wanted = self._wanted
         try:
             if wanted is None:
                 self._client.deregister(service_id(self._section), end=soon)
             else:
                 self._client.register(wanted, end=soon)
-            self._up_to_date = wanted == self._wanted
+            self._is_pending = wanted != self._wanted
         except (StoreUnreachable, OutcomeUnknown) as error:
             self._retry_at = Instant(self._clock.now() + _PAUSE)
             _LOG.warning(
                 "could not register the service %s in Consul, it is tried again: %s", service_id(self._section), error
             )
+
+    def _has_vanished(self, end: Instant) -> bool:
+        """Asks Consul now and then. It removes a service whose check has failed for long, and so may any program."""
+        now = self._clock.now()
+        if self._wanted is None or now < self._verify_at:
+            return False
+        self._verify_at = Instant(now + _VERIFY_EVERY)
+        with suppress(StoreUnreachable):
+            if not self._client.has_service(service_id(self._section), end=end):
+                _LOG.warning("Consul no longer has the service %s, it is registered again", service_id(self._section))
+                return True
+        return False
 
 
 def service_id(section: StoreSection) -> str:

@@ -15,7 +15,7 @@ import yaml
 from pgctl.agent import program, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.system import systemd
-from pgctl.config import local
+from pgctl.config import load, local
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
@@ -148,7 +148,12 @@ def test_what_the_core_is_told_of_this_host(file: Path) -> None:
     assert (host.name, host.conn_url) == ("a", "postgres://192.0.2.7:5999/app")
     assert host.proxy_url == "postgres://[2001:db8::1]:6000/app"
     assert host.bootstrap is None
-    section = this_host.store_section(local.read(str(file), {}))
+
+
+def test_only_the_running_agent_acts_as_the_member(file: Path) -> None:
+    configuration = local.read(str(file), {})
+    assert configuration.store.member == load.load_ctl(str(file), environment={}).store.member == ""
+    section = this_host.member_section(configuration)
     assert (section.kind, section.scope, section.member) == ("sqlite", "prod", "a")
 
 

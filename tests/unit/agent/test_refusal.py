@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent import program, refusal, this_host
+from pgctl.agent import program, refusal
 from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -21,7 +21,7 @@ def test_a_refusal_is_recorded_once_and_ends_when_the_agent_runs(tmp_path):
     path = tmp_path / "pgctl.yaml"
     document = {"scope": "prod", "name": "b", "sqlite": {"path": f"{tmp_path}/dcs"}, "postgresql": {"listen": "h:x"}}
     path.write_text(json.dumps(document))
-    section = this_host.store_section(local.read(str(path), {}, only_for_dcs=True))
+    section = local.read(str(path), {}, only_for_dcs=True).store
     with closing(factory.open_store(section, SystemClock())) as opened:
         store = ClusterStore(opened, "prod")
         store.write_journal(site.journal("a", "a", "b"), expect=0, budget=PATIENCE)
