@@ -25,6 +25,7 @@ WIDEST = 600.0
 """Seconds between the bounds, beyond which the upper one says nothing: the cluster was idle."""
 QUIET = 1.0
 """Seconds without a commit, after which the primary may have stalled."""
+_BETWEEN_PROBES = 0.5
 
 
 class Outage(NamedTuple):
@@ -93,6 +94,18 @@ def lacks_standbys(view: View) -> bool:
         return False
     confirming = sum(sender.sync_state in ("sync", "quorum") for sender in server.senders)
     return confirming < sync.standbys_needed(server.sync_names)
+
+
+def extended(refused: Refused, waited: Refused) -> Refused:
+    """Adds the wait for the standbys to a downtime. An exact one stays a single figure if two close probes saw its end."""
+    least = refused.least + waited.least
+    if refused.most is None or waited.most is None:
+        return Refused(round(least, 3), None)
+    most = refused.most + waited.most
+    if refused.least == refused.most and most - least <= _BETWEEN_PROBES:
+        middle = round((least + most) / 2, 3)
+        return Refused(middle, middle)
+    return Refused(round(least, 3), round(most, 3))
 
 
 def _so_far(view: View) -> Outage:

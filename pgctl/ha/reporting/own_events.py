@@ -183,13 +183,10 @@ def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
         if view.job is None and view.since(held.started_at) < _HELD_FOR:
             return events._replace(held=held)
     assert held.event.refused is not None
-    least, most = held.event.refused
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
-    least = round(least + held.waited_until - held.started_at, 3)
-    most = round(most + view.since(held.started_at), 3) if commits_work and most is not None else None
-    return _add(
-        events._replace(held=None), held.event._replace(at=stamp(view, held.waited_until), refused=Refused(least, most))
-    )
+    waited = Refused(held.waited_until - held.started_at, view.since(held.started_at) if commits_work else None)
+    event = held.event._replace(at=stamp(view, held.waited_until), refused=downtime.extended(held.event.refused, waited))
+    return _add(events._replace(held=None), event)
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:

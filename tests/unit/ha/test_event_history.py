@@ -373,7 +373,8 @@ def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:
 
 
 @pytest.mark.parametrize(
-    ("at", "state", "refused"), [(101.5, "sync", Refused(1.3, 1.5)), (106.0, "async", Refused(6.0, None))]
+    ("at", "state", "refused"),
+    [(101.5, "sync", Refused(1.4, 1.4)), (103.0, "sync", Refused(1.3, 3.0)), (106.0, "async", Refused(6.0, None))],
 )
 def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connected(at, state, refused):
     def observed(now, own, sync_state, job=None):
