@@ -25,7 +25,7 @@ class ClusterId(NamedTuple):
 def mismatch(name: str, cluster: ClusterId, status: Mapping[str, object]) -> str | None:
     """Returns why an answer to `GET /patroni` is not from that member, as the end of a sentence, or None if it is.
 
-    An empty `name` stands for any member. An early Patroni 3 does not report the member's name.
+    An empty `name` stands for any member. Patroni 3.0.2 does not report the member's name.
     """
     if not cluster.scope:
         return None

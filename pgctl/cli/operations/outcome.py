@@ -13,6 +13,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import health, lsn, quotes, sync, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.verdict import judge
@@ -101,7 +102,8 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     earlier = judge.judge(Reading(before.scope, reading.now, before)).needs_person
     known = {finding.problem for finding in earlier if finding.member not in started}
     findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
-    problems = [each.problem for each in findings if not each.member or _answers(reading, each.member)]
+    reporting = {answer.name for answer in reading.answers if answer.body and not _omits_stream(answer)}
+    problems = [each.problem for each in findings if not each.member or each.member in reporting]
     new = [problem for problem in problems if problem not in known]
     return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(now) else new
 
@@ -115,12 +117,17 @@ def _should_stream(cluster: Cluster, member: Member) -> bool:
     return is_standby and not member.tags.nostream and not health.catches_up_later(member)
 
 
+def _omits_stream(answer: PeerStatus) -> bool:
+    """Returns whether a standby may stream without saying so, as under Patroni 3.0.2."""
+    return answer.patroni and not answer.primary and "replication_state" not in answer.body
+
+
 def _streams(reading: Reading, member: Member) -> bool:
-    """Goes by the member's own answer. An early Patroni 3 does not say it there, so its upstream's answer counts too."""
+    """Goes by the member's own answer, or else by that of its upstream."""
     own = reading.by_name[member.name]
     if not own.body:
         return health.is_streaming(member)
-    if "replication_state" in own.body or not own.patroni:
+    if not _omits_stream(own):
         return own.body.get("replication_state") == "streaming"
     senders = (row for answer in reading.answers for row in json_values.rows(answer.body.get("replication")))
     receivers = (str(row.get("application_name")) for row in senders if row.get("state") == "streaming")

@@ -71,3 +71,13 @@ def test_flush_makes_no_promise_for_a_leader_that_knows_only_scheduled_switchove
     prod.agent("a").answers["DELETE", "/switchover"] = (404, "no switchover is scheduled")
     result = prod.run("flush", "switchover")
     assert result.exit_code == 3 and "may still happen" in result.stdout and prod.get("failover") == {}
+
+
+def test_the_leader_vouches_for_a_standby_that_does_not_report_its_stream(prod, while_waiting):
+    prod.member("b", replication_state=None)
+    del status_of(prod, "b")["replication_state"]
+    status_of(prod, "a").update(replication=[{"application_name": "b", "state": "streaming"}])
+    on_request(prod, "b", "/reinitialize", lambda: status_of(prod, "b").update(postmaster_start_time="later"))
+    while_waiting(lambda: 1 / 0)
+    result = prod.run("reinit", "b", "--force", "--wait")
+    assert (result.exit_code, result.stderr) == (0, "")
