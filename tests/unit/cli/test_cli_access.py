@@ -275,3 +275,10 @@ def test_a_host_without_any_configuration_is_told_so(monkeypatch, tmp_path) -> N
     monkeypatch.setattr(load, "CTL_DEFAULTS", (str(tmp_path / "none"),))
     for words in ("list",), ("list", "prod"), ("restart", "--pending"), ("history",), ("switchover",):
         assert "there is no configuration on this host" in CliRunner().invoke(cli, words).stderr
+
+
+def test_a_file_still_works_when_its_first_host_serves_another_cluster(site) -> None:
+    file = site.issue("alice")
+    site.services["a"].store._store = site.prod.open("shop")
+    assert site.ask(file, "GET", "/dcs").status == 401
+    assert run(file, "list").output == site.prod.run("list").output
