@@ -140,6 +140,7 @@ def test_the_help_of_operate_names_the_command_of_each_operation_that_it_allows(
         operations.FAILOVER: "failover",
         operations.RESTART: "restart",
         operations.CANCEL_RESTART: "flush",
+        operations.CANCEL_REINITIALIZE: "flush",
         operations.CANCEL_SWITCHOVER: "flush",
         operations.RELOAD: "reload",
         operations.PAUSE: "pause",
