@@ -4,7 +4,7 @@ The request goes to an agent that has just answered: the leader's, else the cand
 to the DCS itself. A request that got no answer is never sent again.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -229,7 +229,8 @@ def run(
         return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(request.scheduled_at)}")
     if not wait:
         return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
-    return _follow(context, cluster, request, sent)
+    silent = {name for name, status in (statuses or {}).items() if not status.body}
+    return _follow(context, cluster, request, sent, silent)
 
 
 def _send(
@@ -300,7 +301,10 @@ def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) 
     return SentRequest(started, result=MemberResult(cluster.scope, RequestOutcome.DONE))
 
 
-def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest, sent: SentRequest) -> SwitchoverResult:
+def _follow(
+    context: CommandContext, cluster: Cluster, request: FailoverRequest, sent: SentRequest, silent: Collection[str]
+) -> SwitchoverResult:
+    """Follows the request to its end. A member that was `silent` before is awaited only as long as it has a key."""
     following = ClusterMonitor(
         context, cluster, sent.sent_at, partial(describe_phases, cluster), partial(waiting_for, cluster)
     )
@@ -326,11 +330,14 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         if requested and now.leader is not None and closed:
             detail = _why_closed(cluster, following, sent) + _failed_promotions(cluster, now)
             return SwitchoverResult(ExitCode.FAILED, "failed", detail, now.leader_name)
-        if context.clock.now() >= deadline:
-            if promoted:
-                late = [member for member in now.members if member.name in monitor.standbys(cluster, now)[1]]
-                remark = f", but these members do not stream from it yet: {missing}{member_operations.causes(context, late)}"
-                return replace(_promoted(request.candidate, now, seconds, remark), late=tuple(each.name for each in late))
+        is_overdue = context.clock.now() >= deadline
+        late = tuple(monitor.standbys(cluster, now)[1])
+        are_lost = all(name in silent and now.member(name) is None for name in late)
+        if promoted and (is_overdue or are_lost):
+            causes = member_operations.causes(context, [member for member in now.members if member.name in late])
+            remark = f", but these members do not stream from it yet: {missing}{causes}"
+            return replace(_promoted(request.candidate, now, seconds, remark), late=late)
+        if is_overdue:
             detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
         if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER and _explain_wait(context, now, following):

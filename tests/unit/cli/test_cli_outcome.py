@@ -2,7 +2,8 @@
 
 import pytest
 
-from pgctl.cli.operations import outcome
+from pgctl.cli.operations import outcome, switchover
+from tests.unit.cli.fake_cluster import BUDGET
 
 
 @pytest.fixture
@@ -81,3 +82,25 @@ def test_the_leader_vouches_for_a_standby_that_does_not_report_its_stream(prod, 
     while_waiting(lambda: 1 / 0)
     result = prod.run("reinit", "b", "--force", "--wait")
     assert (result.exit_code, result.stderr) == (0, "")
+
+
+def move_to_b(prod):
+    prod.store.delete("members/c", budget=BUDGET)
+    prod.member("a", timeline=4)
+    prod.member("b", "primary", timeline=4)
+    prod.put("leader", "b")
+
+
+def test_a_switchover_that_leaves_a_standby_behind_is_no_success(prod, monkeypatch):
+    monkeypatch.setattr(switchover, "_REJOIN_TIMEOUT", 0.0)
+    on_request(prod, "a", "/switchover", lambda: move_to_b(prod))
+    result = prod.run("switchover", "b", "--force")
+    assert result.exit_code == 3 and "do not stream from it yet: c" in result.output
+
+
+def test_a_switchover_does_not_wait_for_a_host_that_was_lost_before(prod, while_waiting):
+    prod.member("c", reachable=False)
+    on_request(prod, "a", "/switchover", lambda: move_to_b(prod))
+    while_waiting(lambda: 1 / 0)
+    result = prod.run("switchover", "b", "--force")
+    assert result.exit_code == 0 and "do not stream from it yet: c" in result.output
