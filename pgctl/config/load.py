@@ -1,7 +1,7 @@
 """Reads the configuration from files and the environment. No other module reads them.
 
 The environment overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings
-merge, lists and scalars replace, and null deletes. Without a file only the environment counts.
+merge, lists and scalars replace, and null deletes. A named file must exist. Without one only the environment counts.
 """
 
 import os
@@ -51,6 +51,8 @@ def load_ctl(
     """
     environment = dict(os.environ) if environment is None else environment
     text, source, _ = ctl_document(path, environment)
+    if "access" in text and not dcs_url_text and path not in (None, _default_path()):
+        _refuse_dcs_of_variables(source, environment)
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
         store = dcs_url.section(url, text)
@@ -66,6 +68,17 @@ def load_ctl(
     return configuration
 
 
+def _refuse_dcs_of_variables(access_file: str, environment: Mapping[str, str]) -> None:
+    """Raises ConfigError if a variable names a DCS, which would be read in place of the named file's agents."""
+    for name, value in environment.items():
+        sections = variables.document({name: value})[0] if variables.recognised(name) else {}
+        if value and (name in DCS_VARIABLES or any(kind in sections for kind in table.STORES)):
+            raise ConfigError(
+                f"the access file {access_file} and the variable {name} may lead to different clusters",
+                hint=f"Unset {name} to use the file's cluster.",
+            )
+
+
 def ctl_document(
     path: str | None, environment: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
@@ -76,8 +89,9 @@ def ctl_document(
 
 def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
     """The command line's configuration file: `path`, else that of a variable, else the first default that exists."""
-    named = path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
-    return os.path.expanduser(named) if named else _default_path()
+    if path is None:
+        path = next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
+    return _default_path() if path is None else os.path.expanduser(path)
 
 
 def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
@@ -102,19 +116,27 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
     Raises ConfigError.
     """
     problems: list[Problem] = []
-    if path is None or not os.path.exists(path):
-        name = next((name for name in variables.WHOLE if environment.get(name)), None)
-        if name is not None:
-            return _mapping(environment[name], name, problems), name, tuple(problems)
-        if path is not None:
-            raise ConfigError(
-                f"there is no configuration file {path}",
-                hint="Check the path. `pgctl-agent --generate-sample-config` prints one.",
-            )
+    whole = next((name for name in variables.WHOLE if environment.get(name)), None)
+    if path is not None:
+        _require_file(path, whole)
+    elif whole is not None:
+        return _mapping(environment[whole], whole, problems), whole, tuple(problems)
     patch, unusable = variables.document(environment)
     merged = table.lay_over(_from_path(path, problems) if path else {}, patch)
     problems += [Problem("environment", sentence) for sentence in unusable]
     return merged, path or "environment", tuple(problems)
+
+
+def _require_file(path: str, whole_variable: str | None) -> None:
+    """Raises ConfigError unless a named file exists. Whatever took its place could be another cluster's configuration."""
+    if not path:
+        raise ConfigError(
+            "the name of the configuration file is empty", hint="Is a shell variable not set? For the default, leave it out."
+        )
+    if not os.path.exists(path):
+        sample = "`pgctl-agent --generate-sample-config` prints one."
+        otherwise = f"To use {whole_variable}, name no file." if whole_variable else sample
+        raise ConfigError(f"there is no configuration file {path}", hint=f"Check the path. {otherwise}")
 
 
 def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:

@@ -180,12 +180,40 @@ def test_a_new_cluster_without_settings_of_its_own_begins_with_quick_ones(tmp_pa
     assert settings.read(settings.NEW_CLUSTER) == (meant, ())
 
 
-def test_a_whole_document_in_a_variable_stands_alone(tmp_path: Path) -> None:
+def test_a_whole_document_in_a_variable_stands_alone() -> None:
     text = yaml.safe_dump(BASE)
     environment = {"PATRONI_CONFIGURATION": text, "PATRONI_NAME": "b"}
     assert local.read(None, environment).agent.name == "a"
-    assert local.read(str(tmp_path / "absent.yml"), environment).source == "PATRONI_CONFIGURATION"
     assert local.read(None, {**environment, "PGCTL_CONFIGURATION": text.replace("name: a", "name: z")}).agent.name == "z"
+
+
+@pytest.mark.parametrize("variable", ["PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION"])
+def test_no_variable_takes_the_place_of_a_named_file(tmp_path: Path, variable: str) -> None:
+    environment = {variable: yaml.safe_dump(BASE)}
+    (tmp_path / "link").symlink_to("absent")
+    for path in (f"{tmp_path}/absent", f"{tmp_path}/link", ""):
+        with pytest.raises(ConfigError, match="configuration file"):
+            local.read(path, environment)
+        with pytest.raises(ConfigError, match="configuration file"):
+            load.load_ctl(path, "etcd3://127.0.0.1:1", environment=environment)
+    for name in load.CTL_VARIABLES:
+        with pytest.raises(ConfigError, match="there is no configuration file") as refusal:
+            load.load_ctl(environment={**environment, name: f"{tmp_path}/absent"})
+        assert variable in refusal.value.hint
+    (tmp_path / "other").write_text("scope: staging")
+    named = load.load_ctl(f"{tmp_path}/other", environment=environment)
+    assert (named.scope, named.store) == ("staging", None)
+
+
+@pytest.mark.parametrize("variable", [*load.DCS_VARIABLES, "PATRONI_ETCD3_HOSTS", "PGCTL_CONSUL_HOST"])
+def test_no_variable_leads_a_named_access_file_to_another_dcs(tmp_path: Path, variable: str) -> None:
+    token = "pgctl_" + "0" * 64
+    file = tmp_path / "access.yaml"
+    file.write_text(yaml.safe_dump({"scope": "prod", "access": {"agents": ["http://127.0.0.1:1"], "token": token}}))
+    assert load.load_ctl(str(file), environment={variable: "", "PGCTL_LOGLEVEL": "INFO"}).is_relayed
+    with pytest.raises(ConfigError, match=f"{variable} may lead to different clusters"):
+        load.load_ctl(str(file), environment={variable: "127.0.0.1:2379"})
+    assert load.load_ctl(str(file), "zookeeper://127.0.0.1", environment={variable: "127.0.0.1"}).store.kind == "zookeeper"
 
 
 def test_variables_alone() -> None:
