@@ -114,6 +114,12 @@ def primaries(cluster: ServedCluster) -> tuple[str, ...]:
     return tuple(node.name for node in cluster.plan.nodes if node.port in ports)
 
 
+def registrations(cluster: ServedCluster) -> dict[str, int]:
+    """Returns a number for each service that changes if it is removed and registered again."""
+    entries = cluster.server_of_store.ask("GET", "/v1/catalog/service/demo")
+    return {entry["ServiceID"]: entry["CreateIndex"] for entry in entries}
+
+
 class CatalogWriter(Writer):
     """Asks the catalog before each row."""
 
@@ -152,6 +158,14 @@ def test_a_client_of_the_catalog_keeps_writing_while_commands_run_on_the_primary
         assert not any("no longer has the service" in cluster.log(name) for name in cluster.names)
 
         leader = cluster.wait_leader()
+        before = registrations(cluster)
+        cluster.kill_agent(leader)
+        logged = len(cluster.log(leader))
+        cluster.start_agent(leader)
+        cluster.wait("a new agent has taken over the server", lambda: "lead.90" in cluster.log(leader)[logged:])
+        writer.wait_more(20)
+        assert registrations(cluster)[f"demo/{leader}"] == before[f"demo/{leader}"]
+
         cluster.server_of_store.ask("PUT", f"/v1/agent/service/deregister/demo/{leader}")
         cluster.wait("the agent misses its service", lambda: "no longer has the service" in cluster.log(leader))
         writer.wait_more(20)
