@@ -9,9 +9,10 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from pathlib import Path
 
@@ -20,6 +21,7 @@ import pytest
 
 from tests import programs
 from tests.contract import services, services_kubernetes
+from tests.fake_dns import Dns
 from tests.versions import beside_others, later_version, side_by_side
 
 TESTS = Path(__file__).parent
@@ -368,3 +370,10 @@ _STORES: dict[str, Callable[[], bool]] = {
     "zookeeper": _zookeeper,
     "kubernetes": lambda: bool(services_kubernetes.find()),
 }
+
+
+@pytest.fixture
+def fake_dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
+    monkeypatch.setattr(socket, "getaddrinfo", made := Dns())
+    yield made
+    made.gives_up.set()

@@ -14,8 +14,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model import own_sessions
+from pgctl.primitives import resolver
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant
 
 _CONNECT_TIMEOUT = 5
@@ -84,6 +85,11 @@ class Session:
     def __init__(self, host: str, port: int, login: Login) -> None:
         """Connects, within five seconds for each login. Raises SqlError."""
         self._clock = SystemClock()
+        self._host = host
+        try:  # libpq's own lookup ends neither at a deadline nor by Ctrl-C
+            self._resolved = resolver.for_libpq(host, _CONNECT_TIMEOUT)
+        except ServerError as error:
+            raise SqlError(error.detail) from None
         try:
             self._connect(host, port, login)
         except SqlError:
@@ -109,10 +115,9 @@ class Session:
 
     def _connect(self, host: str, port: int, login: Login) -> None:
         given: dict[str, Any] = {"user": login.username, "password": login.password, "dbname": login.database}
-        given |= login.options
+        given |= {**login.options, **resolver.libpq_keywords(host, self._resolved)}
         with self._at_most(_CONNECT_TIMEOUT):
             self._connection: Any = psycopg2.connect(
-                host=host,
                 port=port,
                 connect_timeout=_CONNECT_TIMEOUT,
                 fallback_application_name="pgctl",
@@ -149,7 +154,7 @@ class Session:
         try:
             yield
         except psycopg2.Error as error:
-            raise _explain(error) from None
+            raise _explain(error, self._host, self._resolved) from None
         finally:
             psycopg2.extensions.set_wait_callback(None)
 
@@ -167,10 +172,10 @@ class Session:
                 raise psycopg2.OperationalError(_NO_ANSWER)
 
 
-def _explain(error: psycopg2.Error) -> SqlError:
+def _explain(error: psycopg2.Error, host: str, resolved: tuple[str, ...]) -> SqlError:
     diag = getattr(error, "diag", None)
     primary = getattr(diag, "message_primary", None)
-    message = _without_repeated_attempts(str(primary or error))
+    message = _without_repeated_attempts(resolver.with_name(str(primary or error), host, resolved))
     return SqlError(" ".join(message.split()), detail=f"SQLSTATE {error.pgcode}" if error.pgcode else "")
 
 

@@ -11,6 +11,7 @@ import select
 import shlex
 import signal
 import subprocess
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -35,6 +36,11 @@ _KEPT_LINES = 200
 _SLICE = 0.2
 """Seconds between two calls of `cancelled`."""
 _GRACE = 3.0
+
+if sys.version_info < (3, 11, 5):
+    # These versions hold the interpreter's lock from vfork until the child's exec. A program or a working directory on a
+    # disk that hangs would stop every thread.
+    vars(subprocess)["_USE_VFORK"] = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, field
 from functools import cache, partial
@@ -23,7 +24,7 @@ from urllib.parse import unquote, urlsplit
 from urllib3 import BaseHTTPResponse, PoolManager
 from urllib3.exceptions import HTTPError, ReadTimeoutError
 
-from pgctl.primitives import linux
+from pgctl.primitives import linux, resolver
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent
 from pgctl.primitives.http_connection import Exchange, new_pools
@@ -320,10 +321,19 @@ def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:
     return {name.lower(): value for name, value in response.headers.itermerged()}
 
 
+def _connect(host: str, port: int, patience: float) -> socket.socket:
+    """Connects to the first address that accepts. DNS and each address get `patience`. Raises OSError, UnicodeError."""
+    *first, last = resolver.addresses(host, patience)
+    for address in first:
+        with suppress(OSError):
+            return socket.create_connection((address, port), patience)
+    return socket.create_connection((last, port), patience)
+
+
 def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
     """Whether the server answers this greeting. A connection proves nothing: the kernel accepts it for a hung program."""
     try:
-        with socket.create_connection((host, port), patience) as wire:
+        with _connect(host, port, patience) as wire:
             wire.sendall(greeting)
             return bool(wire.recv(1))
     except (OSError, UnicodeError):
@@ -333,7 +343,7 @@ def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
 def accepts(host: str, port: int, patience: Seconds) -> bool:
     """Returns whether a TCP connection can be made. Nothing is sent."""
     try:
-        socket.create_connection((host, port), patience).close()
+        _connect(host, port, patience).close()
     except (OSError, UnicodeError):
         return False
     return True
@@ -343,7 +353,7 @@ def speaks_tls(url: str, patience: Seconds) -> bool:
     """Returns whether the URL's server presents a certificate. No CA is trusted, so the handshake ends there."""
     server, _ = _split(url)
     try:
-        with socket.create_connection((server.host, server.port), patience / 2) as wire:
+        with _connect(server.host, server.port, patience / 2) as wire:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(wire, server_hostname=server.host).close()
     except (OSError, ValueError) as error:
         return isinstance(error, ssl.SSLCertVerificationError)

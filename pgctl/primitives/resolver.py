@@ -4,12 +4,15 @@ Every lookup asks DNS, so a changed address is used at once. Only an answer that
 of it. Source: getaddrinfo(3).
 """
 
+import errno
 import ipaddress
 import logging
 import socket
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.threads import Call
 
 log = logging.getLogger(__name__)
@@ -29,18 +32,28 @@ class Resolver:
         self._silent: set[str] = set()
         """Names for which DNS has failed, as the log has said."""
 
-    def addresses(self, host: str) -> tuple[str, ...]:
-        """Raises OSError, UnicodeError. Only the first lookup of a name waits as long as DNS takes."""
+    def addresses(self, host: str, within: float | None = None) -> tuple[str, ...]:
+        """Returns the addresses of a host. Only a name without last addresses waits as long as DNS takes.
+
+        Raises OSError, UnicodeError, and TimeoutError once it has waited `within` seconds.
+        """
         if _is_address(host):
             return (host,)
-        if host not in self._known:
+        if host not in self._known and within is None:
             return self._ask(host)
-        with suppress(RuntimeError):  # no more threads can be started
+        try:
             if (call := self._asking.get(host)) is None or call.ended.is_set():
                 call = self._asking[host] = Call(partial(self._ask, host), "dns")
-            if host not in self._overdue and not call.ended.wait(_PATIENCE):
-                self._overdue.add(host)
-        return self._known.get(host) or self._ask(host)
+        except RuntimeError:  # no more threads can be started
+            return self._known.get(host) or self._ask(host)
+        patience = _PATIENCE if within is None else min(_PATIENCE, within / 2)
+        if host in self._known and host not in self._overdue and not call.ended.wait(patience):
+            self._overdue.add(host)
+        if last := self._known.get(host):
+            return last
+        if not call.ended.wait(within):
+            raise TimeoutError(errno.ETIMEDOUT, "DNS does not answer")
+        return call.result()
 
     def _ask(self, host: str) -> tuple[str, ...]:
         try:
@@ -62,6 +75,32 @@ class Resolver:
 
 addresses = Resolver().addresses
 """One for the whole process, so that what is known outlives a reload."""
+
+
+def for_libpq(host: str, within: float) -> tuple[str, ...]:
+    """Returns the addresses of libpq's `host`, or none unless it is one name. Raises ServerError, in libpq's words."""
+    if not host or "," in host or host.startswith(("/", "@")) or _is_address(host):
+        return ()
+    try:
+        return addresses(host, within)
+    except (OSError, UnicodeError) as error:
+        detail = f'could not translate host name "{host}" to address: {getattr(error, "strerror", error)}'
+        raise ServerError("could not connect to the server", detail=detail) from error
+
+
+def libpq_keywords(host: str, resolved: Sequence[str]) -> dict[str, str]:
+    """Returns the keywords with which libpq tries these addresses in turn, and asks no name server.
+
+    It still uses the name for the certificate, the password file and Kerberos. Source: PostgreSQL 15, 34.1.2, hostaddr.
+    """
+    return {"host": ",".join([host] * len(resolved)), "hostaddr": ",".join(resolved)} if resolved else {"host": host}
+
+
+def with_name(message: str, host: str, resolved: Sequence[str]) -> str:
+    """Puts the name back into a message of libpq, which shows only the address if it was given one."""
+    for address in resolved:
+        message = message.replace(f'server at "{address}"', f'server at "{host}" ({address})')
+    return message
 
 
 def is_this_host(host: str) -> bool:

@@ -70,8 +70,8 @@ RESTRICTED = (
     ),
     Restricted(
         ("random", "os.urandom"),
-        ("dcs/retry.py", "dcs/sqlite/store.py"),
-        "only retries wait for a random time, and leases need a number of their own: the same view gives the same decision",
+        ("dcs/retry.py", "dcs/sqlite/store.py", "dcs/zookeeper/client.py"),
+        "only retries, the numbers of leases and the order of servers are random: the same view gives the same decision",
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),

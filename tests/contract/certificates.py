@@ -16,10 +16,10 @@ class Authority:
         self._openssl("req", "-x509", *NEW, "-days", "2", *about, "-keyout", "ca.key", "-out", "ca.pem")
         self.cacert = self._file("ca.pem")
 
-    def issue(self, name: str, subject: str) -> tuple[str, str]:
+    def issue(self, name: str, subject: str, host: str = "IP:127.0.0.1") -> tuple[str, str]:
         """Paths of a certificate and its key."""
         extensions = self._directory / f"{name}.ext"
-        extensions.write_text(FOR_BOTH, encoding="utf-8")
+        extensions.write_text(FOR_BOTH.replace("IP:127.0.0.1", host), encoding="utf-8")
         self._openssl("req", *NEW, "-subj", subject, "-keyout", f"{name}.key", "-out", f"{name}.csr")
         self._openssl(
             "x509",

@@ -231,3 +231,10 @@ def test_a_server_without_tls_is_unreachable_by_tls(port: int, opened: Open) -> 
     store = opened(port, use_ssl=True, verify=False)
     with pytest.raises(StoreUnreachable, match="could not reach ZooKeeper"):
         store.snapshot(budget=Seconds(1))
+
+
+def test_a_new_connection_is_made_while_dns_is_silent(port: int, opened: Open, fake_dns) -> None:
+    hosts = [f"{fake_dns.name}:{port}"]
+    applied(opened(hosts=hosts).put("config", "{}", budget=SOON))
+    fake_dns.silent = True
+    assert "config" in opened(hosts=hosts).snapshot(budget=SOON).items

@@ -9,9 +9,11 @@ from functools import partial
 
 from pgctl.config.sections import RestSection
 from pgctl.model import addresses
+from pgctl.primitives import resolver
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.tls_files import RenewedContext
 
+_RESOLVE_WITHIN = 1.0
 _BACKLOG = 128
 """At least so many connections may wait: a load balancer's checks arrive together, and a lost one waits a second."""
 
@@ -40,6 +42,22 @@ def open_sockets(section: RestSection) -> list[socket.socket]:
     return opened
 
 
+def resolve_names(section: RestSection) -> None:
+    """Looks up the section's names, so that a reload, which runs in the loop, does not wait for DNS later.
+
+    Raises ConfigError if DNS does not answer for a name that has no last address. Other errors are left to the name's user.
+    """
+    for name in map(str.strip, (section.listen_host, *section.allowlist)):
+        if name in ("", "*") or "/" in name:
+            continue
+        try:
+            resolver.addresses(name, _RESOLVE_WITHIN)
+        except TimeoutError as error:
+            raise ConfigError(f'DNS does not answer for "{name}" in restapi', hint="Reload again when it does.") from error
+        except (OSError, UnicodeError):
+            continue
+
+
 def backlog(section: RestSection) -> int:
     """How many connections may wait to be accepted."""
     return max(_BACKLOG, section.request_queue_size)
@@ -51,14 +69,13 @@ def _places(section: RestSection, place: str) -> list[tuple[int, tuple[str, int]
     if host in ("", "*"):
         wide = [(socket.AF_INET6, ("::", port))] if socket.has_dualstack_ipv6() else []
         return [*wide, (socket.AF_INET, ("0.0.0.0", port))]
-    name = host.encode("ascii") if host.isascii() else host  # as bytes it needs no tables of international names
     try:
-        entries = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        resolved = resolver.addresses(host)
     except (OSError, UnicodeError) as error:
         raise ConfigError(
             f"cannot listen on {place}", detail=str(error), hint="Set restapi.listen to an address of this host, or to *."
         ) from error
-    return list(dict.fromkeys((int(entry[0]), (str(entry[4][0]), port)) for entry in entries))
+    return [(socket.AF_INET6 if ":" in address else socket.AF_INET, (address, port)) for address in resolved]
 
 
 def close(opened: list[socket.socket]) -> None:

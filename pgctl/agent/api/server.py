@@ -75,6 +75,7 @@ class RestServer:
 
         Raises ConfigError; then everything stays as it was.
         """
+        listener.resolve_names(section)
         self._listen(section)
         self.handler.options = ApiOptions.of(section)
 

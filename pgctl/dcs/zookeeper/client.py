@@ -9,11 +9,13 @@ Only this module uses kazoo's internals, for what kazoo does not offer:
 - to learn which timeout the server granted, and why a connection fails;
 - to leave an unresponsive server, which kazoo notices only while no request is pending;
 - to let a session expire, because kazoo's `stop` would end it and delete its keys;
+- to reconnect to the last addresses of the servers while DNS does not answer;
 - to keep errors in kazoo's thread from being printed.
 """
 
 import contextlib
 import logging
+import random
 import socket
 import threading
 from collections.abc import Callable, Mapping
@@ -23,11 +25,13 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.protocol.states import KeeperState
 from kazoo.retry import KazooRetry
 
+from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 _LEAVE_WITHIN = 2.0
+_RESOLVE_WITHIN = 0.5
 _SHORTEST_CONNECT = 2.0
 """The least time that a server gets to answer a new connection."""
 _SHORTEST_SILENCE = 0.8
@@ -212,6 +216,7 @@ class ZookeeperConnection:
                 self.connect_failure = reason_of(error), hint_for(error)
 
         connection._connect, connection.zk_loop = connecting, quietly
+        connection._expand_client_hosts = lambda: _servers(connection.client)
         self._limit_connect_time(connection)
 
     def _limit_connect_time(self, connection: Any) -> None:
@@ -229,6 +234,18 @@ class ZookeeperConnection:
             return create(*arguments, timeout=min(timeout, longest), **named)
 
         connection._invoke, connection.handler.create_connection = invoke_limited, create_limited
+
+
+def _servers(client: Any) -> list[tuple[str, str, int]]:
+    """Returns the name, address and port of each server to try. A name without an address is left for the next round."""
+    servers: list[tuple[str, str, int]] = []
+    for host, port in client.hosts:
+        name = host.strip()
+        with contextlib.suppress(OSError, UnicodeError):
+            servers += [(name, address, port) for address in resolver.addresses(name, _RESOLVE_WITHIN)]
+    if client.randomize_hosts:
+        random.shuffle(servers)
+    return servers
 
 
 def _close_silently(client: Any) -> None:

@@ -2,6 +2,11 @@
 
 The connections are asynchronous and polled, because statement_timeout does not help when the server is frozen. A connection
 is closed after any failure but an SQL error. Threads that share one take turns, one statement at a time.
+
+psycopg2 holds the interpreter's lock while an asynchronous libpq connects, so whatever libpq waits for then stops every
+thread, the lease renewal too. Therefore libpq is given addresses, and the login, which reads certificates and may ask a
+Kerberos server, is called without that lock. A known weakness: at its start libpq still looks for a Kerberos ticket, and for
+a role without a password it reads the password file.
 """
 
 import ctypes
@@ -10,7 +15,7 @@ import select
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import psycopg2
@@ -22,6 +27,7 @@ from pgctl.model.server_config import Upstream
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import conninfo, files, listening, run
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -58,6 +64,9 @@ _DEFAULT = 1
 _VERBOSE = 2
 """PQERRORS_DEFAULT and PQERRORS_VERBOSE."""
 _WAITS_FOR = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
+_LOGIN_WAITS_FOR = {1: select.POLLIN, 2: select.POLLOUT}
+"""PGRES_POLLING_READING and PGRES_POLLING_WRITING."""
+_CONNECTING = "connect to the server"
 
 DUPLICATE = "42710"
 """The SQLSTATE duplicate_object."""
@@ -265,7 +274,7 @@ class Connection:
     """One connection, in autocommit. Also a context manager that closes it."""
 
     def __init__(self, keywords: Mapping[str, str], clock: Clock, deadline: Instant) -> None:
-        """Connects before `deadline`, by libpq's keywords. Raises ServerError."""
+        """Connects before `deadline`, by libpq's keywords for one host. Raises ServerError."""
         self._clock = clock
         self._turn = threading.Lock()
         self._cursor: Any = None
@@ -273,13 +282,43 @@ class Connection:
         self._raw: Any = None
         self.cancelled: run.Cancelled | None = None
         """If set, a statement that waits ends with NoAnswer once this holds."""
+        resolved = resolver.for_libpq(keywords.get("host", ""), min(_CONNECT, deadline - clock.now()))
         try:
-            self._raw = psycopg2.connect(conninfo.text(keywords), async_=True)
-            self._set_verbosity(_VERBOSE)
-            self._finish(deadline, "connect to the server")
+            self._start(keywords, resolved, deadline)
+            self._shake_hands(deadline)
+            self._finish(deadline, _CONNECTING)
+            self._set_verbosity(_DEFAULT)  # before another thread can close the connection under that call
         except psycopg2.Error as error:
             self.close()
-            raise _not_connected(error, keywords) from error
+            raise _not_connected(error, keywords, resolved) from error
+
+    def _start(self, keywords: Mapping[str, str], resolved: Sequence[str], deadline: Instant) -> None:
+        """Begins to connect. libpq skips an address that refuses; one that is silent gets its share of the time."""
+        hosts = resolver.libpq_keywords(keywords.get("host", ""), resolved)
+        self._raw = psycopg2.connect(conninfo.text({**keywords, **hosts}), async_=True)
+        self._set_verbosity(_VERBOSE)
+        if len(resolved) > 1 and not self._is_ready(select.POLLOUT, (deadline - self._clock.now()) / len(resolved)):
+            self.close()
+            self._start(keywords, resolved[1:], deadline)
+
+    def _shake_hands(self, deadline: Instant) -> None:
+        """Takes libpq through the login without the interpreter's lock. psycopg2's next poll only finds the outcome."""
+        try:
+            step = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._raw.pgconn_ptr))
+        except (OSError, AttributeError):  # this build of psycopg2 hides its libpq, and logs in by itself
+            return
+        events = _WAITS_FOR[self._raw.poll()]  # the first poll does not call libpq
+        while events:
+            left = deadline - self._clock.now()
+            if left <= 0 or not self._is_ready(events, left):
+                self.close()
+                raise NoAnswer(f"could not {_CONNECTING}", detail="no answer before the deadline")
+            events = _LOGIN_WAITS_FOR.get(step(), 0)
+
+    def _is_ready(self, events: int, within: float) -> bool:
+        poller = select.poll()
+        poller.register(self._raw.fileno(), events)
+        return bool(poller.poll(max(0.0, within) * 1000 + 1))
 
     def __enter__(self) -> "Connection":
         return self
@@ -382,8 +421,6 @@ class Connection:
 
     def _execute(self, sql: str, parameters: Sequence[object] | None = None) -> None:
         """Begins a statement; each %s in it stands for a parameter, and then %% for a percent sign."""
-        if self._cursor is None:
-            self._set_verbosity(_DEFAULT)
         self._cursor = self._raw.cursor()
         self._cursor.execute(sql, parameters)
 
@@ -398,7 +435,6 @@ class Connection:
     def _finish(
         self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
     ) -> None:
-        poller = select.poll()
         every = every or (self.cancelled and _CANCELLED_WITHIN)
         while events := _WAITS_FOR[self._raw.poll()]:
             left = deadline - self._clock.now()
@@ -408,24 +444,21 @@ class Connection:
             if self.cancelled is not None and self.cancelled():
                 self.close()
                 raise NoAnswer(f"could not {what}", detail="it was cancelled")
-            fd = self._raw.fileno()
-            poller.register(fd, events)
-            happened = poller.poll((left if every is None else min(left, every)) * 1000 + 1)
-            poller.unregister(fd)
-            if not happened:
+            if not self._is_ready(events, left if every is None else min(left, every)):
                 meanwhile()
 
 
 @cache
-def _libpq() -> ctypes.PyDLL:
-    """Returns the libpq that psycopg2 uses. Raises OSError."""
-    return ctypes.PyDLL(psycopg2._psycopg.__file__)
+def _libpq() -> ctypes.CDLL:
+    """Returns the libpq that psycopg2 uses. Its calls release the interpreter's lock. Raises OSError."""
+    return ctypes.CDLL(psycopg2._psycopg.__file__)
 
 
-def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str]) -> ServerError:
+def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str], resolved: Sequence[str]) -> ServerError:
     """The error for a failed connection attempt. It names the server, which libpq does not always do."""
     failure = _failure(error, "could not connect to the server")
     host = keywords.get("host", "")
+    failure.detail = resolver.with_name(failure.detail, host, resolved)
     if not isinstance(failure, SessionRefused) and host not in failure.detail:
         failure.detail = f'connection to server at "{host}", port {keywords.get("port")} failed: {failure.detail}'
     return failure
