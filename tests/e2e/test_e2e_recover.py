@@ -39,6 +39,12 @@ def drop_a_table(cluster):
     return moment
 
 
+def assert_serves(cluster):
+    status = cluster.pgctl("status")
+    assert status.returncode == 0, status
+    cluster.query(cluster.leader(), "CREATE TABLE right_after ()")
+
+
 @pytest.fixture
 def archived(build, tmp_path):
     """A running cluster with a plain archive, and a moment after its backup, before a table was dropped."""
@@ -101,6 +107,7 @@ def test_the_whole_cluster_goes_back_and_todays_data_is_kept(build, tmp_path):
     moment = drop_a_table(cluster)
     found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
     assert found.returncode == 0, found
+    assert_serves(cluster)
     name = cluster.leader()
     assert name != former
     cluster.wait_healthy()
@@ -179,6 +186,7 @@ def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
     moment, former = drop_a_table(cluster), cluster.query(name, secret)
     found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
     assert found.returncode == 0, found
+    assert_serves(cluster)
     assert rows(cluster, name) == 100 and cluster.writable(name)
     assert cluster.query(name, secret) != former, "the agents' roles have the passwords of today's files"
     data = Path(cluster.plan.data_dir(cluster.plan.node(name)))

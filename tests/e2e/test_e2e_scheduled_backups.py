@@ -236,8 +236,8 @@ def test_a_cluster_with_its_own_archive_and_a_new_tablespace(build, repository, 
     assert re.search(r"The backup \S+I ", backup(cluster, "verify")), "a backup with the tablespace came first"
     assert before == {path: path.stat().st_mtime_ns for path in (tmp_path / "space").rglob("*")}
     backup(cluster, "disable", "--force")
+    assert not state(cluster).repository
     cluster.wait("it archives no more", lambda: cluster.query(leader, "SHOW archive_command") == [("/bin/true",)])
-    cluster.wait("the document says so", lambda: not state(cluster).repository)
     assert "takes no backups" in backup(cluster, "now", code=1)
 
 

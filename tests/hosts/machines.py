@@ -16,6 +16,9 @@ from tests.hosts.shell import PATIENCE, Failed, Shell, log, wait_for
 ROOT = Path(__file__).parents[2]
 PROXIES = "haproxy pgbouncer keepalived"
 """The packages that pgctl recommends for its proxies."""
+ALONE = "no member could take over from db."
+"""What `pgctl status` says of a sound cluster of one member."""
+TWO_HOSTS = "etcd has only two members, so neither may fail"
 _SCRIPT = str(ROOT / "scripts/hosts.sh")
 _INSTALL = "dpkg --force-unsafe-io -i"
 """A host's crash loses nothing that it has written, so an fsync for each file would only take time."""
@@ -106,6 +109,14 @@ class Host(Shell):
         names = [name for name, (its_role, _) in self.members().items() if its_role == role]
         return self._hosts[int(names[0].removeprefix("db"))] if names else None
 
+    def assert_serves(self, but=None):
+        """Asserts without waiting that the cluster commits, and is healthy `but` for what matches that pattern."""
+        if but is None:
+            self.run("pgctl status")
+        else:
+            self.refuses("pgctl status", rf"accepts writes, but {but}\.\n")
+        self.run("""pgctl query -d postgres -c "select pg_logical_emit_message(true, 'test', '')" """)
+
     def await_healthy(self, etcd="3 [a-z]*, any one"):
         """Waits until `pgctl list --check` succeeds here, and says of etcd what the regular expression does."""
         self.eventually(f"pgctl list --check >list && grep -C 9 '{etcd}' list")
@@ -185,6 +196,7 @@ class Hosts:
         second, *_, third = re.findall(r"pgctl join .*", output)
         self[2].join(second)
         self[3].join(third)
+        self[1].assert_serves()
         self[1].await_healthy()
         self[3].run("cat >joined-by", stdin=third.encode())  # on its disk, so that a snapshot has it too
         return output

@@ -31,8 +31,11 @@ def test_a_backup_survives_the_loss_of_the_primary_and_rebuilds_a_lost_cluster(h
     assert db3.sql("show statement_timeout") == "1h"
     assert "pgBackRest" in db3.run("cat /var/lib/postgresql/data/backup_label.old")
     db3.run("pgctl backup now && pgctl backup verify && pgctl backup list")
+    db3.assert_serves()
     db3.run(f"pgctl recover --to '{moment}' --member db3 --only --force")
     assert db3.sql("select count(*) from kept", "shop") == "1000"
+    db3.run("pgctl reinit db3 --force --wait && pgctl backup disable --force")
+    db3.assert_serves()
 
 
 def lose_primary_during_backup(hosts, application):

@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from tests.hosts.machines import password_in
-from tests.hosts.shell import Failed, log, wait_for
+from tests.hosts.shell import Failed, log
 
 
 def test_a_new_cluster_has_safe_defaults(hosts):
@@ -46,7 +46,7 @@ def check_access(hosts):
 
     db3.run("pgctl setup --yes --database shop --network 198.51.100.0/24 && pgctl setup --yes --network 203.0.113.0/24")
     rules = "select count(*) from pg_hba_file_rules where address in ('198.51.100.0', '203.0.113.0')"
-    wait_for("both networks to be admitted", lambda: db1.sql(rules) == "2")
+    assert db1.sql(rules) == "2"
 
 
 def check_harmful_settings(hosts):

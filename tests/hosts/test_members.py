@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.hosts.machines import ALONE, TWO_HOSTS
 from tests.hosts.shell import log, wait_for
 
 _HANGING_ETCD = b"""\
@@ -18,6 +19,7 @@ kill -{signal} $!; wait; cat said"""
 def test_hosts_join_are_replaced_and_leave(hosts):
     db1, db2, db3 = hosts.boot()
     db1.run(f"pgctl setup --yes --address {db1.address}")
+    db1.assert_serves(but=ALONE)
     db1.sql("create table kept as select 42 n")
     interrupt_joins(db1, db3)
 
@@ -25,7 +27,9 @@ def test_hosts_join_are_replaced_and_leave(hosts):
     second = hosts.address(12)
     db2.run(f"ip address add {second}/{'24 dev eth0' if hosts.ip == 4 else '64 dev eth0 nodad preferred_lft 0'}")
     db2.join(db1.new_token(), f"--address {second}")
+    db2.assert_serves(but=TWO_HOSTS)
     db3.join(db1.new_token())
+    db3.assert_serves()
     db1.await_healthy()
 
     log.info("a lost host is replaced by one with another name and address")
@@ -41,9 +45,14 @@ def test_hosts_join_are_replaced_and_leave(hosts):
 
     log.info("the primary leaves, and joins again under another name")
     db1.run("pgctl leave --yes")
+    db2.assert_serves(but=TWO_HOSTS)
     db2.await_healthy("2 members")
     db1.join(db2.new_token(), "--name db5")
     db2.await_healthy()
+
+    for secret in ("passwords", "ca"):
+        db2.run(f"pgctl rotate {secret} --yes")
+        db2.assert_serves()
 
     leave_all(hosts)
 

@@ -6,7 +6,7 @@ While clients cannot write through them, the cluster is not healthy.
 import re
 
 from pgctl.model import addresses
-from tests.hosts.machines import PROXIES, password_in
+from tests.hosts.machines import PROXIES, TWO_HOSTS, password_in
 from tests.hosts.shell import log, wait_for
 
 _EVERYTHING = {"haproxy", "keepalived", "pgbouncer", "proxy"}
@@ -97,6 +97,7 @@ def exempt_one_host(hosts):
     db1, _, db3 = hosts
     log.info("one host can be an exception")
     db3.run("pgctl proxy remove --yes")
+    db1.assert_serves(but="no proxy reaches the server of db3")
     assert "db3 had its proxies removed" in db1.attempt("pgctl setup --yes --no-pooler").output
     assert units(db3) == set()
     db3.run("pgctl setup --yes --pooler")
@@ -107,10 +108,11 @@ def join_again(hosts):
     db1, _, db3 = hosts
     log.info("a host that joins is refused without the packages, and follows with them")
     db3.run("pgctl leave --yes")
+    db1.assert_serves(but=TWO_HOSTS)
     db3.run("dpkg -r keepalived >/dev/null")
     line = db1.new_token()
     db3.refuses(db3.join_command(line), "lacks keepalived")
     db3.run("dpkg -i /srv/debs/*/keepalived_*.deb >/dev/null")
     db3.join(line)
+    db1.assert_serves()
     assert_all_run(hosts, _EVERYTHING)
-    db1.eventually("pgctl status")

@@ -29,6 +29,7 @@ def lose_two_hosts(hosts):
     assert survivor.run("systemctl is-active pgctl-agent") == "active"
     assert survivor.run("systemctl show -P NRestarts pgctl-etcd") == "0"
     survivor.run("pgctl reset-votes --dry-run && pgctl reset-votes --yes")
+    survivor.assert_serves(but="db1 is unreachable.*")
     survivor.run("cd /var/lib/pgctl/etcd/member.before-reset-* && test -s snap/db && ls wal/*.wal")
     assert survivor.sql("select pg_is_in_recovery()") == "f"
     survivor.sql("insert into rows values (0)", "shop")

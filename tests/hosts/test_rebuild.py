@@ -2,7 +2,7 @@
 
 import shlex
 
-from tests.hosts.machines import end
+from tests.hosts.machines import ALONE, end
 from tests.hosts.shell import log
 
 _REBUILD = "PGCTL_PASSPHRASE=first pgctl setup --from-backup /srv/backups"
@@ -25,6 +25,7 @@ def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
     production.run(f"pgctl setup --yes --address {production.address}")
     production.sql("create table told (what text)")
     production.run("install -d -o postgres /srv/backups && PGCTL_PASSPHRASE=first pgctl backup enable /srv/backups")
+    production.assert_serves(but=ALONE)
     rebuild = f"{_REBUILD} --address {drill.address}"
 
     log.info("production is idle, and answers")
@@ -51,7 +52,7 @@ def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
     drill.refuses(on_terminal(rebuild, "n"), "(?s)permanently gone.*nothing was changed")
     drill.run("! ls /etc/pgctl/*")
     drill.run(f"{rebuild} --yes")
-    drill.run("pgctl backup list")
+    drill.assert_serves(but=ALONE)
     write_and_archive(drill, "drill")
     production.run(f"kill -CONT {archiver}")
     write_and_archive(production, "later")

@@ -146,7 +146,8 @@ def _value(run: Run | None) -> dict[str, object] | None:
 def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordinal, no_wait: bool) -> ExitCode:
     """Take a backup now.
 
-    It continues after Ctrl-C, and after a failover the next primary repeats it.
+    It continues after Ctrl-C, and after a failover the next primary repeats it. The command ends when the backup is
+    complete in the repository.
     """
     return _run(context, cluster, ordinal, FULL if full else INCREMENTAL, wait=not no_wait)
 
@@ -160,6 +161,7 @@ def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wa
 
     A standby's host restores the last backup into a scratch directory, replays the archived WAL, opens each database, and
     removes it all. The cluster is not touched, and no subscription or scheduled job runs in the restored server.
+    The command ends when the test has passed.
     """
     return _run(context, cluster, ordinal, RESTORE_TEST, wait=not no_wait)
 
@@ -168,7 +170,8 @@ def _run(context: CommandContext, name: str | None, ordinal: Ordinal, kind: str,
     cluster = context.read_cluster(name)
     before = runs.request(context, cluster, ordinal, kind)
     if not wait:
-        return context.print_output(formats.single_result("It is requested.", {"kind": kind, "result": "requested"}))
+        line = "It is requested. That is only the beginning: `pgctl backup list` shows the progress and the result."
+        return context.print_output(formats.single_result(line, {"kind": kind, "result": "requested"}))
     run = runs.follow(context, cluster.scope, ordinal, kind, before)
     return context.print_output(formats.single_result(runs.describe(run), {**(_value(run) or {}), "result": "done"}))
 

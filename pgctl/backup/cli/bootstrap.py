@@ -55,6 +55,8 @@ def bootstrap(
     Use it for a new cluster in Kubernetes, or for one with configuration files of your own. The method needs
     `keep_existing_recovery_conf: true`. Nothing is written to the repository. On hosts, use `pgctl setup --from-backup`.
     If the old cluster shows a sign of life, --copy is implied, unless you give --take-over.
+
+    The command ends when the backup's files are in place. The server replays the WAL when the agent starts it.
     """
     from_backup.check_intent(copy=copy, take_over=take_over)
     data_dir = Path(datadir).absolute()
@@ -72,6 +74,7 @@ def bootstrap(
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)
+        context.if_interrupted = f"Empty {data_dir} before the next attempt."
         _restore(origin.bootstrap_method(chosen, directory, data_dir, copy=copy), data_dir)
         _keep_former_settings(directory, data_dir)
 

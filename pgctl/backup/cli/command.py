@@ -15,6 +15,7 @@ from pgctl.model import addresses, outside_links
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.setup.cli import outcome
 
 
 @options.command("recover")
@@ -40,6 +41,9 @@ def recover(
     One member is restored from a base backup and the archived WAL while the cluster keeps running. Then it is promoted,
     and the cluster loses what was written after the recovery target. The former leader keeps that data. With --only the
     member is opened for reading instead, until `pgctl reinit` makes it a standby again.
+
+    The command ends when commits work on the recovered data and the standbys stream, or with --only when the member can be
+    read.
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
@@ -63,7 +67,7 @@ def recover(
     again = plan.command(found.scope, member, to, only=only)
     before = follow.last_recovery(context, member)
     if plan.alone(found) and not only:
-        context.sent_requests.append(f"recovery of {member.name}, which changes over by itself")
+        context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
         if not there:
             follow.request_recovery(context, member, to)
         follow.wait_alone(context, member, before, again)
@@ -91,7 +95,8 @@ def recover(
 
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
-    """Prints the result. `before` is the cluster under its former leader."""
+    """Waits until the cluster serves, and prints the result. `before` is the cluster under its former leader."""
+    code = outcome.confirm(context, before)
     line = f"{before.scope} has been recovered to {times.to_exact_text(to)}, and {member.name} is the leader."
     value = {"cluster": before.scope, "member": member.name, "to": times.to_exact_text(to), "result": "recovered"}
     context.print_output(formats.single_result(line, value))
@@ -99,7 +104,7 @@ def _finish(context: CommandContext, before: Cluster, member: Member, to: dateti
         f"The data from before the recovery are kept on {before.leader_name}, in <data_dir>.diverged-<date>. "
         "Delete that directory once you no longer need it."
     )
-    return ExitCode.DONE
+    return code
 
 
 def _print_links(context: CommandContext, member: Member, promote: str) -> None:

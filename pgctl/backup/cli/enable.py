@@ -60,6 +60,9 @@ def enable(
     REPOSITORY is s3://BUCKET/PATH, azure://CONTAINER/PATH, gs://BUCKET/PATH, sftp://USER@HOST/PATH, or a directory that all
     members mount. Every member checks it before anything is changed. Run the command again to change the keys or options, or
     to move to another repository.
+
+    The command ends when the first backup is complete. With --no-wait, or without a restart that is needed, it ends earlier,
+    and says so.
     """
     patch = _retention(ordinal, retention)
     wanted = questions.read(location, Given(**given), secrets.token_hex(16))
@@ -84,11 +87,15 @@ def enable(
         patch["postgresql"] = {repository.SETTINGS[ordinal]: wanted.location}
     settings_operations.change(context, found, patch, "backups")
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
+    second = " --second" if ordinal is Ordinal.SECOND else ""
+    context.withdrawal = f"`pgctl backup disable {found.scope}{second}` turns them off."
     if any(each.needs_restart for each in checks.values()) and not _restart(context, found, checks, restart):
         return ExitCode.DONE
     also = "" if ordinal is Ordinal.FIRST else f", also in {wanted.location}"
     context.print_message(f"{found.scope} archives its WAL, and takes backups by itself{also}.")
-    if not no_wait:
+    if no_wait:
+        context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
+    else:
         before = found.backup.of(ordinal).runs
         context.print_message(runs.describe(runs.follow(context, found.scope, ordinal, INCREMENTAL, before)))
     return ExitCode.DONE
@@ -254,7 +261,8 @@ def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCh
 def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, force: bool) -> None:
     """Stop archiving and taking backups.
 
-    The repositories keep what they have, and the members keep their keys.
+    The repositories keep what they have, and the members keep their keys. The command ends when the primary's agent has
+    stopped using them.
     """
     found = context.read_cluster(cluster)
     if not repository.in_use(found.settings, ordinal):
@@ -274,4 +282,18 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     if not force:
         prompt.confirm(question)
     settings_operations.change(context, found, {"postgresql": patch}, "no backups")
+    context.withdrawal = "`pgctl backup enable` turns them on again."
+    if health.is_leading(found.leader_member):
+        _await_disabled(context, found.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
     context.print_message(f"{found.scope} {result} stay until you delete them.")
+
+
+def _await_disabled(context: CommandContext, scope: str, ordinals: Sequence[Ordinal]) -> None:
+    """Waits until the leader has dropped these repositories, with their findings. Raises OutcomeUnknown."""
+
+    def is_disabled(cluster: Cluster) -> bool:
+        return not any(cluster.backup.of(ordinal).repository for ordinal in ordinals)
+
+    if not is_disabled(context.read_until(scope, context.deadline(_APPLIED_WITHIN), is_disabled, 1.0)):
+        hint = "It may be waiting for the repository. `pgctl explain --verbose` lists its tasks."
+        raise OutcomeUnknown("the setting is changed, but the leader has not confirmed that", hint=hint)

@@ -51,6 +51,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD = ("bootstrap", origin.METHOD)
 _SILENT_FOR = 120.0
+_OWNED_WITHIN = 30.0
 _COPY_OR_TAKE_OVER = (
     "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
     "first, or add --take-over."
@@ -311,6 +312,8 @@ class FromBackup(Origin):
             context.print_message(*host.required_text(path).splitlines())
         elif not self._continues:
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
+        else:
+            _await_ownership(context, cluster.scope)
 
     def _claiming(self, state: RepositoryState) -> RepositoryState:
         """Requests the repository and a backup. A second claim would count as a choice between two histories."""
@@ -338,6 +341,20 @@ class FromBackup(Origin):
                         context.print_status(doing if "WAL" in doing else f"restoring {show_bytes(size)}")
             context.clock.sleep(Seconds(0.5))
         raise _failed("the agent does not answer")
+
+
+def _await_ownership(context: CommandContext, scope: str) -> None:
+    """Waits until the new cluster has recorded itself in the repository. A failure must not hold up the service."""
+
+    def is_owner(cluster: Cluster) -> bool:
+        state = cluster.backup.first
+        return bool(state.owner and state.checked_at) and not (state.take_over or state.repository_error)
+
+    context.print_status("taking over the repository")
+    cluster = context.read_until(scope, context.deadline(_OWNED_WITHIN), is_owner, 1.0)
+    if not is_owner(cluster):
+        why = cluster.backup.first.repository_error or "its agent has not read it yet"
+        context.warn(f"the new cluster has not taken over the repository: {why}. Check `pgctl backup list`")
 
 
 def _began(text: str) -> tuple[bool, bool]:

@@ -5,17 +5,22 @@ import secrets
 from collections.abc import Sequence
 
 from pgctl.cli import session
+from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values, sql_names
-from pgctl.primitives.errors import UsageError
+from pgctl.primitives.errors import OutcomeUnknown, UsageError
+from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, defaults
 
 _ROLE = "select 1 from pg_roles where rolname = '{name}'"
 _DATABASE = "select 1 from pg_database where datname = '{name}'"
 _QUIET = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
 """Precedes a statement with a password, which must not be in the server's log."""
+_LOADED_RULES = """select pg_read_file(path) from current_setting('hba_file') path
+where pg_conf_load_time() >= (pg_stat_file(path)).modification"""
+_LOADED_WITHIN = 30.0
 _TAKEN = ("postgres", "replicator", "pgctl", "template0", "template1")
 
 
@@ -42,6 +47,21 @@ def admit(context: CommandContext, cluster: Cluster, database: str | None, netwo
         return
     settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(wanted)}}, "a change of pg_hba")
     context.print_message(*(f"pg_hba: added {line}" for line in wanted[len(lines) :]))
+    # A standby cluster may not know the superuser's password, and an adopted server listens where it did until its restart.
+    leader = cluster.leader_member
+    if cluster.settings.standby_cluster is None and leader is not None and not leader.pending_restart:
+        _await_rules(context, dsn.select_hosts(cluster, "any", None)[0], wanted[len(lines) :])
+
+
+def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequence[str]) -> None:
+    """Waits until the primary has loaded these lines. Raises OutcomeUnknown, SqlError."""
+    deadline = context.deadline(_LOADED_WITHIN)
+    with session.Session.own(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
+        while not any(set(lines) <= set(str(text).splitlines()) for (text,) in opened.run(_LOADED_RULES).rows):
+            if context.clock.now() >= deadline:
+                hint = "A pg_hba in a member's own file takes precedence. `pgctl doctor` shows other reasons."
+                raise OutcomeUnknown("the lines are stored, but the primary has not loaded them", hint=hint)
+            context.clock.sleep(Seconds(0.2))
 
 
 def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:

@@ -25,6 +25,7 @@ from pgctl.setup.steps import Call, Step, show
 
 LAYOUT = Layout()
 CONTINUE = "Run the same command again: it continues where this one stopped."
+CONTINUE_OR_LEAVE = f"{CONTINUE} An agent that has started keeps working meanwhile. `pgctl leave` undoes it."
 _UP_WITHIN = 120.0
 """Seconds without progress."""
 _POLL_INTERVAL = Seconds(1.0)

@@ -1,14 +1,17 @@
-"""Tries what `setup` and `join` have made, so that their exit status 0 means that it was seen to work."""
+"""Tries what `setup`, `join` and the like have made, so that exit status 0 means that it was seen to work."""
 
 from collections.abc import Callable
 from contextlib import suppress
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import outcome
 from pgctl.config import build, load
 from pgctl.config.reader import Reader
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import State
 from pgctl.model.values.proxy import Proxy
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Seconds, show_list
 from pgctl.setup.cli import hosts, proxy_faults, proxy_members
 from pgctl.setup.configuration import Member
@@ -18,6 +21,20 @@ _ADDRESS_SETTLES = 5.0
 """Seconds within which a keepalived that hears no other has taken the virtual address."""
 _POLL_INTERVAL = Seconds(0.5)
 _FIREWALLS = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
+
+
+def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode:
+    """Waits until the cluster serves, and returns the command's exit code. A host that has yet to join is not waited for."""
+    if before.settings.synchronous_mode_strict and before.synchronous and not _has_standby_for_commits(context, before):
+        context.warn("synchronous_mode_strict is on, so commits wait until there is a synchronous standby")
+        return ExitCode.DONE
+    return outcome.confirm(context, before, started)
+
+
+def _has_standby_for_commits(context: CommandContext, before: Cluster) -> bool:
+    now = context.read_cluster(before.scope, journal=False)
+    standbys = (member for member in now.members if member.name != now.leader_name)
+    return any(member.state != State.RESTORED and not member.tags.nosync for member in standbys)
 
 
 def check_primary(context: CommandContext, member: Member) -> None:

@@ -171,6 +171,16 @@ def _take_back(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
     context.print_message(f"{cluster.scope} has no proxies. `pgctl dsn --for libpq` prints how applications connect now.")
 
 
+def await_others(context: CommandContext, own: str) -> None:
+    """Waits until the proxies of the other reachable hosts follow the setting. Raises PgctlError."""
+    cluster = context.read_cluster(journal=False)
+    proxy = proxy_host.stored(cluster)
+    others = [each for each in cluster.members if each.name in proxy.hosts and each.name != own]
+    proxy_members.wait(context, cluster.scope, proxy_members.following(context, others, proxy))
+    if proxy.virtual_address and others:
+        _wait_until_held(context, proxy.virtual_address)
+
+
 def _wait_until_held(context: CommandContext, address: str) -> None:
     deadline = context.deadline(_HELD_WITHIN)
     while not services.is_held(address):

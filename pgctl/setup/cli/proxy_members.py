@@ -42,6 +42,12 @@ def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> 
     return tuple(each for each in cluster.members if each.name in found.keys() - {own} and not found[each.name].abstains)
 
 
+def following(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[Member]:
+    """Returns those of the members that answer, and that follow the setting by themselves."""
+    standings = {each.member: _standing(each) for each in _ask(context, members, proxy)}
+    return [each for each in members if (standing := standings[each.name]) and not (standing.abstains or standing.error)]
+
+
 def _by_hint(failed: dict[str, Standing]) -> dict[str, list[str]]:
     return {each.hint: [name for name in failed if failed[name].hint == each.hint] for each in failed.values()}
 

@@ -57,7 +57,8 @@ class Rotation:
 
     def run(self, make: Callable[[], object]) -> None:
         """`make` returns the new secret, and is not called to finish a change."""
-        first, self._context.if_interrupted = self.holder or next(iter(self.members)), hosts.CONTINUE
+        first = self.holder or next(iter(self.members))
+        self._context.if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
         if self.holder is None:
             self._found |= self._ask(Step.TAKE, first, new=make(), replaces=self._found[first].mark)
         self._mark = self._found[first].mark

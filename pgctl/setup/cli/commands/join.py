@@ -11,7 +11,7 @@ from pgctl.cli.output import prompt
 from pgctl.model import memory_limits, sites
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PeerError, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, ExitCode, PeerError, StoreUnreachable, UsageError
 from pgctl.setup import (
     admission,
     ca,
@@ -31,8 +31,6 @@ from pgctl.setup.facts import Host, Needs, Obstacle
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.placement import Placement
 from pgctl.setup.steps import Call, File, Step
-
-_CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
 
 
 @options.command("join", formatted=False)
@@ -72,12 +70,15 @@ def join(
     ignored: tuple[str, ...],
     yes: bool,
     dry_run: bool,
-) -> None:
+) -> ExitCode:
     """Make this host a member of a cluster that `setup` has made.
 
     HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
     It checks the host first, and changes nothing while there are obstacles: it lists them all, each with its fix.
     If a run is interrupted, the next one continues it.
+
+    The command ends when this host counts for the quorum of etcd, its server follows the leader, and commits work. For a
+    witness it waits only for etcd.
     """
     placed = placement.read(site, tags, delay)
     _check_witness(placed, witness=witness)
@@ -108,13 +109,13 @@ def join(
         if told is None:
             context.warn(f"{member} runs an earlier release, so data, ports and programs are checked only in the real run")
         hosts.end_dry_run(context, found)
-        return
+        return ExitCode.DONE
     hosts.refuse(found)
     if text is None and not yes:
         what = "the witness " if witness else ""
         prompt.confirm(f"This host becomes {what}{new.name}, at {own}. Continue?", hint="Use --yes to skip the question.")
 
-    context.if_interrupted = _CONTINUE
+    context.if_interrupted = hosts.CONTINUE_OR_LEAVE
     host.Worker(layout).run(plan.begin(here))
     if text is None:
         text = next_host.take_files(member, shown, new, here, layout, context.clock)
@@ -124,6 +125,7 @@ def join(
         steps = (*steps, File(layout.configuration, text))
     host.Worker(layout).run(steps)
     _start(context, text, here, new, member, placed)
+    return ExitCode.DONE if new.witness else outcome.confirm(context, context.read_cluster(journal=False), new.name)
 
 
 def _as_configured(text: str, new: Newcomer, name: str | None, address: str | None) -> Newcomer:
@@ -228,7 +230,7 @@ def _check_proxies(context: CommandContext) -> None:
     except (StoreUnreachable, NoSuchCluster):
         pass  # an interrupted run may have left etcd waiting for this host; `proxies.install` checks again
     except ConfigError as error:
-        error.hint = ". ".join(filter(None, (error.hint.removesuffix("."), _CONTINUE)))
+        error.hint = ". ".join(filter(None, (error.hint.removesuffix("."), hosts.CONTINUE_OR_LEAVE)))
         raise
     finally:
         context.close()  # the hosts of etcd are about to change

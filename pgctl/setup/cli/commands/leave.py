@@ -22,7 +22,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey
-from pgctl.setup.cli import first_host, hosts, proxies
+from pgctl.setup.cli import first_host, hosts, outcome, proxies
 from pgctl.setup.configuration import Member
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.facts import Server
@@ -39,19 +39,22 @@ _ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave -
 @click.option("--local", is_flag=True, help="Change only this host, and tell the cluster nothing.")
 @hosts.yes
 @hosts.dry_run
-def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> None:
+def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> ExitCode:
     """Take this host out of its cluster.
 
     A primary switches over first. The host's data are set aside. The host can then `join` again, also with another name or
     address. On the last host, the server becomes an ordinary service of the system, and keeps all its data; that of a
     standby cluster stays stopped. If a run is interrupted, the next one continues it.
+
+    The command ends when the other hosts serve without this one, or when the last server accepts connections again. With
+    --local it waits for no other host.
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT
     text = hosts.own_file("leave it") or ""
     if not text and not os.path.exists(layout.key):
         context.print_message("This host is in no cluster.")
-        return
+        return ExitCode.DONE
     if not dry_run:
         hosts.require_root()
     hosts.use_file_of_agent(context)
@@ -61,12 +64,12 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     others = [each.name for each in health.with_silent(cluster) if each.name != name] if cluster else []
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
     steps: tuple[Step, ...] = ()
-    outcome = "It has no data."
+    fate = "It has no data."
     known = servers.read(layout.owner)
     handed_over = _handed_over(member, known) if member and has_data else None
     if member and has_data:
         serves_on = (tells and not others and not _is_standby_cluster(cluster)) or handed_over is not None
-        steps, outcome = _hand_over(context, member, known, handed_over) if serves_on else _set_aside(context, member)
+        steps, fate = _hand_over(context, member, known, handed_over) if serves_on else _set_aside(context, member)
         if cluster and others:
             _check(context, cluster, name)
     steps = (*leaving.release_units(servers.hold_files()), *steps)
@@ -75,7 +78,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         layout, str(pgpass), watchdog=host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
     )
     leads = cluster is not None and bool(others) and cluster.leader_name == name
-    context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
+    context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {fate}")
     if without_proxies := services.removal(layout):
         served_elsewhere = others or local or _is_standby_cluster(cluster)
         context.print_message("Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _NO_ADDRESS))
@@ -83,10 +86,10 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         context.print_message(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
     if dry_run:
         hosts.print_steps(context, (*without_proxies, leaving.STOP_AGENT, *steps, *cleanup))
-        return
+        return ExitCode.DONE
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
-    context.if_interrupted = hosts.CONTINUE
+    context.if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
     if cluster and leads:
         _switch_over(context, cluster)
     removed = standing.removed_file(layout)  # or its agent would bring the proxies back
@@ -98,6 +101,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
     if cluster and others and name in forget.known_names(cluster, [name]):
         _forget(context, name)
+    code = outcome.confirm(context, cluster) if cluster and others and has_data else ExitCode.DONE
     host.Worker(layout).run(steps)
     if tells and context.own_etcd:
         _leave_etcd(context, text, name)
@@ -106,6 +110,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     host.Worker(layout).run(cleanup)
     rest = f" If the cluster still lists it, on another host: pgctl forget {name}" if text and local else ""
     context.print_message(f"This host has left.{rest}")
+    return code
 
 
 def _read(context: CommandContext) -> Cluster | None:
@@ -257,4 +262,5 @@ def _leave_etcd(context: CommandContext, text: str, name: str) -> None:
     host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, configuration.with_store_hosts(text, others))])
     with closing(EtcdMembers({**section, "hosts": list(others)}, context.clock)) as etcd:
         etcd.remove(own, _LEAVE_ETCD_WITHIN)
+    etcd_members.await_quorum({**section, "hosts": list(others)}, context.clock)  # they may have lost their leader
     context.print_message(f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(tuple(set(members) - {own}))}")

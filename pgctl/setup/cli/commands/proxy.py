@@ -22,6 +22,8 @@ def proxy(context: CommandContext, what: str, yes: bool) -> None:
     `pgctl setup --proxy` gives all hosts proxies, and `pgctl setup --no-proxy` takes that back. `remove` makes this host
     an exception, until `pgctl setup --proxy` is run on it. `follow` is what pgctl-proxy.service runs: it writes their files
     again whenever hosts, pg_hba or the certificate change.
+
+    `remove` ends when this host's proxies have stopped, and those of the other hosts have dropped it.
     """
     if privileges.invoker() != 0:
         raise ConfigError("only root can change the proxies", hint="Run it by sudo.")
@@ -37,6 +39,8 @@ def proxy(context: CommandContext, what: str, yes: bool) -> None:
     if not yes:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
+    context.if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
     host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
     proxies.forget(context, cluster, [name])
+    proxies.await_others(context, name)
     context.print_message(f"{name} runs no proxies")

@@ -10,10 +10,10 @@ from pgctl.cli.output import prompt
 from pgctl.model import failover_outcome, health
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.values.etcd_status import EtcdStatus, tolerance
-from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, ExitCode, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
-from pgctl.setup.cli import hosts
+from pgctl.setup.cli import hosts, outcome
 from pgctl.setup.etcd_members import EtcdMembers
 
 _PRIMARY_WITHIN = 180.0
@@ -31,11 +31,13 @@ _GIVES_UP = """\
 @options.command("reset-votes", formatted=False)
 @hosts.yes
 @hosts.dry_run
-def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
+def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     """Rebuild etcd from this host after a permanent loss of quorum.
 
     The new etcd keeps the data that this host's etcd has: the cluster's settings, members and history. Choose the host
     whose server has the newest data. Afterwards the other hosts must join again.
+
+    The command ends when etcd answers and commits work. On a witness it waits only for etcd.
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT
@@ -58,7 +60,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
         context.print_text("\n")
         shown = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
         hosts.print_steps(context, (*keep, *plan.reset_votes(shown, "(as it is)\n", own, layout, answers)))
-        return
+        return ExitCode.DONE
     hosts.require_root()
     if not yes:
         prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
@@ -73,10 +75,12 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     context.print_message(f"etcd's data as they were are kept in {copy}.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
     context.print_message(f"etcd: {tolerance((EtcdStatus(name, own),))}")
-    if configuration.section(text, "postgresql"):
-        hosts.use_file_of_agent(context)
-        leader = _await_primary(context, name)
-        context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
+    if not configuration.section(text, "postgresql"):
+        return ExitCode.DONE
+    hosts.use_file_of_agent(context)
+    leader = _await_primary(context, name)
+    context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
+    return outcome.confirm(context, context.read_cluster(journal=False))
 
 
 def _await_primary(context: CommandContext, name: str) -> str:

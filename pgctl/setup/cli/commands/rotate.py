@@ -1,15 +1,17 @@
 """`pgctl rotate`: change the passwords or the CA of a cluster that `setup` has made."""
 
+from contextlib import closing
+
 import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.primitives.errors import ConfigError, RequestRefused, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, configuration, contact, etcd_members, host, next_host, x509
 from pgctl.setup.admission import Request
-from pgctl.setup.cli import hosts, rotation
+from pgctl.setup.cli import hosts, outcome, rotation
 from pgctl.setup.cli.hosts import LAYOUT
 from pgctl.setup.cli.rotation import Rotation
 from pgctl.setup.rotation import authority, passwords, succession
@@ -31,11 +33,14 @@ _FILE = click.Path(dir_okay=False)
 @hosts.yes
 def rotate(
     context: CommandContext, what: str, cert: str | None, key: str | None, witness: tuple[str, str] | None, yes: bool
-) -> None:
+) -> ExitCode:
     """Change the cluster's own passwords, or its CA, on all hosts.
 
     Run it on any one member; clients keep working. `passwords` are those of the agents' roles and of the REST API, not
     those of applications. `ca` makes a new CA, or takes yours. If a run is interrupted, the next one continues it.
+
+    The command ends when no member accepts the old secret, commits work, and the standbys stream. With --witness it ends
+    when etcd answers again.
     """
     if what != Secret.CA and (cert or key or witness):
         raise UsageError("--cert, --key and --witness belong to `rotate ca`")
@@ -54,10 +59,16 @@ def rotate(
     hosts.use_file_of_agent(context)
     if witness:
         _witness(context, text, *witness)
-    elif what == Secret.CA:
+        return ExitCode.DONE
+    before = context.read_cluster(journal=False)
+    if what == Secret.CA:
         _ca(context, given, yes=yes)
     else:
         _passwords(context, text, yes=yes)
+    context.if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
+    with closing(CommandContext()) as renewed:  # the first one still has the old passwords and certificates
+        renewed.options = context.options
+        return outcome.confirm(renewed, before)
 
 
 def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:

@@ -15,7 +15,7 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.errors import ConfigError, ExitCode
 from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
@@ -29,7 +29,7 @@ _ORIGINS = features.load_origins()
 _DATA = distribution.read().data_dir
 
 
-def _origin_options(command: Callable[..., None]) -> Callable[..., None]:
+def _origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for origin in _ORIGINS:
         command = origin.options(command)
     return command
@@ -81,7 +81,7 @@ def setup(
     yes: bool,
     dry_run: bool,
     **wanted: Any,
-) -> None:
+) -> ExitCode:
     """Make this host the first one of a cluster.
 
     It checks the host first, and changes nothing while there are obstacles: it lists them all, each with its fix.
@@ -89,6 +89,9 @@ def setup(
     The host gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the
     next hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
     --network, to change the proxies or --fast-failover of all hosts, or to change the --site of this one.
+
+    The command ends when the cluster accepts writes, also through its proxies. With --from-backup it has the backup's data
+    then. With --standby-of it streams from its source instead. An adopted server may still need the restart that is printed.
     """
     placed = placement.read(site)
     front = proxies.take(wanted)
@@ -133,8 +136,9 @@ def setup(
         later = (*proxies.planned(front, text), *_fast_failover(context, fast_failover))
         hosts.print_steps(context, (*plan.begin(here), *steps, *later))
         hosts.end_dry_run(context, found)
-        return
+        return ExitCode.DONE
 
+    context.if_interrupted = hosts.CONTINUE if here.is_member else hosts.CONTINUE_OR_LEAVE
     _start(context, member, text, steps, origin)
     proxies.install(context, front, ask=not yes)
     host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))
@@ -145,8 +149,11 @@ def setup(
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
         _print_connection_string(context, cluster, database, password)
-    if len(health.with_silent(cluster)) <= _MORE_HOSTS:
+    awaits_restart = any(each.pending_restart for each in cluster.members if each.name == member.name)
+    code = ExitCode.DONE if awaits_restart else outcome.confirm(context, cluster)  # no proxy may reach it before that
+    if code is ExitCode.DONE and len(health.with_silent(cluster)) <= _MORE_HOSTS:
         _invite_next_hosts(context, cluster, has_site=site is not None)
+    return code
 
 
 def _ask_origin(
@@ -178,7 +185,6 @@ def _choose_member(
 def _start(context: CommandContext, member: Member, text: str, steps: Sequence[Step], origin: Origin) -> None:
     """Runs the steps, and waits for etcd and the server. `text` is the agent's configuration. Raises PgctlError."""
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
-    context.if_interrupted = hosts.CONTINUE
     host.Worker(hosts.LAYOUT).run(steps)
     if member.store is None:
         hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
@@ -223,6 +229,8 @@ def _invite_next_hosts(context: CommandContext, cluster: Cluster, *, has_site: b
             "\nReplication is synchronous: commits will wait for a standby, so that a failover loses none."
         )
     serves = "accepts writes" if cluster.settings.standby_cluster is None else "follows its source, and accepts no writes"
+    if cluster.synchronous and cluster.settings.synchronous_mode_strict and len(cluster.members) == 1:
+        serves = "needs a standby before it commits"
     context.print_message(f"\nThe cluster {serves}. Within an hour, run one of these lines on each of the next two hosts:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")

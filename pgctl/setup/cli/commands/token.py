@@ -20,6 +20,7 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
     """Create, list and revoke the tokens by which hosts join.
 
     `new` prints the command to run on another host. A token is valid for one use within an hour; `delete` revokes it.
+    Both end when the DCS has the change, which is in effect at once.
     """
     context.require_dcs()
     if ids and what != "delete":
