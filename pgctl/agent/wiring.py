@@ -106,6 +106,7 @@ class Agent:
         all_handlers = (*handlers.of_core(self._notifier.test), *extensions.handlers)
         self._executor = CommandExecutor(
             services,
+            services.jobs,
             self.reload,
             lambda section: self.driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
             LongCommands(services).begin,

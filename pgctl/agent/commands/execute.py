@@ -9,15 +9,15 @@ import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Protocol
 
 from pgctl.agent.commands import change_settings as settings_command
 from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.restart_schedule import RestartSchedule
-from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
+from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
@@ -58,12 +58,26 @@ class PendingReply:
     forgets: str = ""
 
 
+class WithdrawableJobs(Protocol):
+    """This is what a withdrawal needs of `workers.jobs.Jobs`."""
+
+    @property
+    def running(self) -> JobState | None: ...
+
+    def latest(self) -> JobState | None: ...
+
+    def withdraw(self) -> bool: ...
+
+    def wait(self, longest: Seconds) -> bool: ...
+
+
 class CommandExecutor:
     """`execute` is called before a cycle, `answer_pending` after it."""
 
     def __init__(
         self,
-        services: Services,
+        services: SharedServices,
+        jobs: WithdrawableJobs,
         reload: Callable[[], tuple[str, ...]],
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
         begin_long: Callable[[Handler[Any, Any], Command[Any]], Reply | None],
@@ -80,7 +94,7 @@ class CommandExecutor:
         self.client = services.client
         self.clock = services.clock
         self.name = services.name
-        self.jobs = services.jobs
+        self.jobs = jobs
         self._reload = reload
         self._rejected_parameters = rejected_parameters
         self._needs_restart = needs_restart

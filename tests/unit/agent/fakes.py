@@ -616,6 +616,7 @@ class LoopingAgent(FakeAgent):
         self.lease_renewer = FakeLeaseRenewer()
         self.executor = CommandExecutor(
             self.services,
+            self.services.jobs,
             self.reload,
             lambda section: (),
             lambda handler, command: None,

@@ -71,13 +71,8 @@ class CommandClient:
         store = ClusterStore(InprocStore(self.shared_store, "a", self.clock), "prod")
         self.long_commands: list[Command] = []
         self.executor = CommandExecutor(
-            SimpleNamespace(
-                store=store,
-                client=AllReachable(CtlSection()),
-                clock=self.clock,
-                name="a",
-                jobs=Jobs(SimpleNamespace(clock=self.clock)),
-            ),
+            SimpleNamespace(store=store, client=AllReachable(CtlSection()), clock=self.clock, name="a"),
+            Jobs(SimpleNamespace(clock=self.clock)),
             self.reload,
             self.rejected,
             self.begin_long,
