@@ -44,6 +44,8 @@ class GlobalOptions(NamedTuple):
     dcs_url: str | None = None
     insecure: bool | None = None
     timeout: Seconds | None = None
+    is_for_this_host: bool | None = None
+    """The command has chosen the file of this host's agent as `config_file`."""
 
 
 class NoSuchCluster(PgctlError):
@@ -129,7 +131,10 @@ class CommandContext:
         """Returns the configuration, which is read on the first call. Raises ConfigError."""
         if self._configuration is None:
             options = self.options
-            self._configuration = load.load_ctl(options.config_file, options.dcs_url, insecure=bool(options.insecure))
+            if options.is_for_this_host and options.config_file:
+                self._configuration = load.load_own(options.config_file, insecure=bool(options.insecure))
+            else:
+                self._configuration = load.load_ctl(options.config_file, options.dcs_url, insecure=bool(options.insecure))
         return self._configuration
 
     def scope(self, name: str | None) -> str:

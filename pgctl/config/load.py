@@ -1,7 +1,7 @@
 """Reads the configuration from files and the environment. No other module reads them.
 
 The environment overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings
-merge, lists and scalars replace, and null deletes. A named file must exist. Without one only the environment counts.
+merge, lists and scalars replace, and null deletes. Without a file only the environment counts.
 """
 
 import os
@@ -51,7 +51,7 @@ def load_ctl(
     """
     environment = dict(os.environ) if environment is None else environment
     text, source, _ = ctl_document(path, environment)
-    if "access" in text and not dcs_url_text and path not in (None, _default_path()):
+    if "access" in text and not dcs_url_text and path not in (None, "", _default_path()):
         _refuse_dcs_of_variables(source, environment)
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
@@ -66,6 +66,12 @@ def load_ctl(
     configuration = build.ctl_configuration(reader, source=source)
     raise_errors(reader.problems, source)
     return configuration
+
+
+def load_own(path: str, *, insecure: bool = False) -> CtlConfiguration:
+    """Reads the file of this host's agent for a command. Like the agent, it ignores a variable with the URL of a DCS."""
+    environment = {name: value for name, value in os.environ.items() if name not in DCS_VARIABLES}
+    return load_ctl(path, insecure=insecure, environment=environment)
 
 
 def _refuse_dcs_of_variables(access_file: str, environment: Mapping[str, str]) -> None:
@@ -84,14 +90,15 @@ def ctl_document(
 ) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
     """As `document`, for the command line: reads `path`, or else the first default file that exists."""
     environment = dict(os.environ) if environment is None else environment
-    return document(ctl_path(path, environment), environment)
+    path = ctl_path(path, environment)
+    _require_file(path)  # a variable in its place could be another cluster's configuration
+    return document(path, environment)
 
 
 def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
     """The command line's configuration file: `path`, else that of a variable, else the first default that exists."""
-    if path is None:
-        path = next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
-    return _default_path() if path is None else os.path.expanduser(path)
+    named = path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
+    return os.path.expanduser(named) if named else _default_path()
 
 
 def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
@@ -116,27 +123,23 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
     Raises ConfigError.
     """
     problems: list[Problem] = []
-    whole = next((name for name in variables.WHOLE if environment.get(name)), None)
-    if path is not None:
-        _require_file(path, whole)
-    elif whole is not None:
-        return _mapping(environment[whole], whole, problems), whole, tuple(problems)
+    if path is None or not os.path.exists(path):  # an agent's unit or image may name a file that the variable replaces
+        name = next((name for name in variables.WHOLE if environment.get(name)), None)
+        if name is not None:
+            return _mapping(environment[name], name, problems), name, tuple(problems)
+    _require_file(path)
     patch, unusable = variables.document(environment)
     merged = table.lay_over(_from_path(path, problems) if path else {}, patch)
     problems += [Problem("environment", sentence) for sentence in unusable]
     return merged, path or "environment", tuple(problems)
 
 
-def _require_file(path: str, whole_variable: str | None) -> None:
-    """Raises ConfigError unless a named file exists. Whatever took its place could be another cluster's configuration."""
-    if not path:
+def _require_file(path: str | None) -> None:
+    if path is not None and not os.path.exists(path):
         raise ConfigError(
-            "the name of the configuration file is empty", hint="Is a shell variable not set? For the default, leave it out."
+            f"there is no configuration file {path}",
+            hint="Check the path. `pgctl-agent --generate-sample-config` prints one.",
         )
-    if not os.path.exists(path):
-        sample = "`pgctl-agent --generate-sample-config` prints one."
-        otherwise = f"To use {whole_variable}, name no file." if whole_variable else sample
-        raise ConfigError(f"there is no configuration file {path}", hint=f"Check the path. {otherwise}")
 
 
 def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:

@@ -110,7 +110,7 @@ def read_member(text: str) -> Member:
     server = configuration.section(text, "postgresql")
     place = addresses.split(str(server.get("connect_address")), 5432) or ("", 5432)
     scope, name = configuration.names(text)
-    store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_ctl(hosts.LAYOUT.configuration, None).store
+    store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_own(hosts.LAYOUT.configuration).store
     superuser = (server.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
     directories = str(server.get("data_dir")), str(server.get("bin_dir") or "")
     return Member(

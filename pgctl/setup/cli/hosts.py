@@ -121,8 +121,8 @@ def print_steps(context: CommandContext, steps: Sequence[Step]) -> None:
 
 
 def use_file_of_agent(context: CommandContext) -> None:
-    """Makes the command use this host's agent configuration, whatever the options and variables say."""
-    context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None)
+    """Makes the command use this host's agent configuration, whichever file or DCS the options and variables name."""
+    context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None, is_for_this_host=True)
 
 
 def etcd_answers(context: CommandContext, options: configuration.Section) -> Call:

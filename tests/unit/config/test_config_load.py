@@ -180,10 +180,11 @@ def test_a_new_cluster_without_settings_of_its_own_begins_with_quick_ones(tmp_pa
     assert settings.read(settings.NEW_CLUSTER) == (meant, ())
 
 
-def test_a_whole_document_in_a_variable_stands_alone() -> None:
+def test_a_whole_document_in_a_variable_stands_alone(tmp_path: Path) -> None:
     text = yaml.safe_dump(BASE)
     environment = {"PATRONI_CONFIGURATION": text, "PATRONI_NAME": "b"}
     assert local.read(None, environment).agent.name == "a"
+    assert local.read(str(tmp_path / "absent.yml"), environment).source == "PATRONI_CONFIGURATION"
     assert local.read(None, {**environment, "PGCTL_CONFIGURATION": text.replace("name: a", "name: z")}).agent.name == "z"
 
 
@@ -191,15 +192,13 @@ def test_a_whole_document_in_a_variable_stands_alone() -> None:
 def test_no_variable_takes_the_place_of_a_named_file(tmp_path: Path, variable: str) -> None:
     environment = {variable: yaml.safe_dump(BASE)}
     (tmp_path / "link").symlink_to("absent")
-    for path in (f"{tmp_path}/absent", f"{tmp_path}/link", ""):
-        with pytest.raises(ConfigError, match="configuration file"):
-            local.read(path, environment)
+    for path in (f"{tmp_path}/absent", f"{tmp_path}/link"):
         with pytest.raises(ConfigError, match="configuration file"):
             load.load_ctl(path, "etcd3://127.0.0.1:1", environment=environment)
     for name in load.CTL_VARIABLES:
-        with pytest.raises(ConfigError, match="there is no configuration file") as refusal:
+        with pytest.raises(ConfigError, match="there is no configuration file"):
             load.load_ctl(environment={**environment, name: f"{tmp_path}/absent"})
-        assert variable in refusal.value.hint
+    assert load.ctl_path("", environment) == load.ctl_path(None, environment)
     (tmp_path / "other").write_text("scope: staging")
     named = load.load_ctl(f"{tmp_path}/other", environment=environment)
     assert (named.scope, named.store) == ("staging", None)
@@ -588,3 +587,10 @@ def test_a_broken_link_in_a_directory_is_named(tmp_path: Path) -> None:
     (tmp_path / "b.yml").symlink_to("missing")
     with pytest.raises(ConfigError, match="cannot read .*b.yml"):
         local.read(str(tmp_path), {})
+
+
+def test_no_variable_leads_a_command_for_this_host_to_another_dcs(tmp_path: Path, monkeypatch) -> None:
+    file = tmp_path / "own.yaml"
+    file.write_text("etcd3: {host: 127.0.0.1}")
+    monkeypatch.setenv("DCS_URL", "consul://127.0.0.1")
+    assert (load.load_ctl(str(file)).store.kind, load.load_own(str(file)).store.kind) == ("consul", "etcd3")
