@@ -41,7 +41,10 @@ def drop_a_table(cluster):
 
 def assert_serves(cluster):
     status = cluster.pgctl("status")
-    assert status.returncode == 0, status
+    if len(cluster.names) == 1:
+        assert "accepts writes, but no member could take over from pg1.\n" in status.stdout, status
+    else:
+        assert status.returncode == 0, status
     cluster.query(cluster.leader(), "CREATE TABLE right_after ()")
 
 
