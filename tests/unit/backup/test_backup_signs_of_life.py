@@ -136,3 +136,11 @@ def test_an_archive_that_grows_is_a_sign(new):
     archive = FakeArchive({segment(1): 99})
     watch = ArchiveWatch(archive, Archive("15-1", "7", ()), ManualClock())
     assert new in watch.await_sign(lambda _: archive.times.update({new: 100}))
+
+
+def test_the_proxies_hosts_are_asked_if_an_earlier_release_has_stored_no_members(monkeypatch):
+    earlier = {"accounts": {}, "ca_certificate": "", "ca_key": "", "settings": {"proxy": {"hosts": {"db1": "127.0.0.1"}}}}
+    monkeypatch.setattr(service, "dump", lambda _: json.dumps(earlier))
+    stored = service.unseal(service.seal(None, "x"), "x")
+    assert stored == Service(earlier["settings"], {})
+    assert [each.address.api_url for each in signs_of_life._candidates(stored)] == ["https://127.0.0.1:8008"]
