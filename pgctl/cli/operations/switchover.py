@@ -349,17 +349,16 @@ def _follow(
 def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -> str:
     """The leader's reason. It answers a cycle after the DCS shows the end; after a long step only its event has it."""
     answer = sent.wait_for_result(_REASON_WITHIN)
-    is_outdated = answer is not None and answer.answer is ApiAnswer.STATUS_UNKNOWN
-    if sent.refusal is not None and sent.refusal.text and not is_outdated:
-        return sent.refusal.text
+    said = "" if answer is None or answer.answer is ApiAnswer.STATUS_UNKNOWN else answer.text
+    if sent.refusal is not None and said:
+        return said
     context = following.context
     now = following.cluster
     with suppress(StoreUnreachable):
         now = context.read_until(
             before.scope, context.deadline(_REASON_WITHIN), lambda now: bool(_recorded_end(before, now))
         )
-    known = _recorded_end(before, now) or (None if is_outdated else answer and answer.text)
-    return known or "the leader's agent gave it up; `pgctl explain` says why"
+    return _recorded_end(before, now) or said or "the leader's agent gave it up; `pgctl explain` says why"
 
 
 def _recorded_end(before: Cluster, now: Cluster) -> str | None:
