@@ -128,7 +128,7 @@ def test_an_emergency_promotion_follows_the_partners_timelines_in_the_second_rep
         assert main.pgctl("recover", "--to", now, "--force", timeout=LONG).returncode == 0
         last = archived(main, "two")
         main.wait("it is forwarded", lambda: any((tmp_path / "second").rglob(f"{last}-*")), LONG)
-    sites.repository.rename(tmp_path / "lost")
+        sites.repository.rename(tmp_path / "lost")  # before the standby wakes, and might fetch timeline 1 from it
     said = succeeds(standby, "promote-cluster", "--yes")
     assert rows(standby) == {"one", "two"}
     assert "on timeline 4" in said and "may have later commits, but could not be read" in said
