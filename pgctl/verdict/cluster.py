@@ -116,9 +116,10 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
         return answer.problem
     logged = quotes.of_last_attempt(quotes.of(answer, Subject.SERVER, Subject.CRASH))
     if (failure := _failure(cluster, reading, name)) is not None:
-        # If the log has the same message, it also has the server's detail and hint.
+        # The log has the same message without the agent's explanation, so it says more only by a detail or a hint.
         is_logged = any(quote.message.partition(": ")[2] in failure.message for quote in logged)
-        return quotes.show(logged if is_logged else [failure], reading.now)
+        says_more = len(logged) > 1 or any(quote.detail or quote.hint for quote in logged)
+        return quotes.show(logged if is_logged and says_more else [failure], reading.now)
     if member is None or _is_in_service(member):
         return ""
     tried = (

@@ -50,6 +50,7 @@ def test_a_standby_that_cannot_start_keeps_its_data_and_says_why(build):
         cluster.wait("the port is named", lambda: told("is in use"))
         cluster.wait("it was tried again and again", lambda: cluster.log(name).count("start failed") >= 5)
         assert "is in use" in cluster.pgctl("explain").stdout
+        assert told("is in use"), "also after the agent has read the server's log"
     cluster.wait_healthy()
     assert identity(cluster, name) == before
     assert cluster.pgctl("list", "--check").returncode == 0
