@@ -1,5 +1,6 @@
 """A cluster gets another major version live, while a client writes."""
 
+import json
 import signal
 import subprocess
 from contextlib import closing
@@ -96,6 +97,8 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
     with Writer(ready) as writer:
         done = ready.pgctl("upgrade", "--to", str(to), "--force", timeout=280)
         assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(60)
+        assert "not eligible" not in done.stderr
+        assert json.loads(ready.pgctl("status", "-f", "json").stdout)["writes"]["work"]
         new = ready.wait_leader()
         assert new != leader and (version(ready, new), version(ready, leader)) == (to, former := version(ready, leader))
         shown = ready.pgctl("list").stdout

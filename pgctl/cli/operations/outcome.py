@@ -103,6 +103,7 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     known = {finding.problem for finding in earlier if finding.member not in started}
     findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
     reporting = {answer.name for answer in reading.answers if answer.body and not _omits_stream(answer)}
+    reporting -= {name for name in reporting if now.upgrade.apart(name)}  # it keeps another major version on purpose
     problems = [each.problem for each in findings if not each.member or each.member in reporting]
     new = [problem for problem in problems if problem not in known]
     return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(now) else new
