@@ -88,10 +88,10 @@ def get(member: Member, path: str) -> ApiCall:
     return ApiCall.to(member, "GET", path)
 
 
-def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
+def announce_restart(context: CommandContext, scope: str, name: str, later: Sequence[str]) -> None:
     """Shows which server restarts now and which ones follow, and records both for the message after Ctrl-C."""
     context.sent_requests[:] = [f"restart of {name}"]
-    context.withdrawal = ""
+    note_withdrawal(context, scope, name, "restart")
     context.not_begun = f"restart of {', '.join(later)}" if later else ""
     context.print_status(f"restarting {name}" + (f", then {', '.join(later)}" if later else ""))
 
@@ -188,7 +188,6 @@ def step(explanation: Mapping[str, object]) -> str | None:
 
 def restart(context: CommandContext, scope: str, member: Member, request: Restart, timeout: float) -> MemberResult:
     """Restarts a member's server, and prints each step that takes a while."""
-    note_withdrawal(context, scope, member.name, "restart")
     api_call = ApiCall.of(member, operations.RESTART, request)
     pending = context.client.begin(api_call, budget=context.budget(timeout))
     while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:

@@ -147,7 +147,7 @@ def run(context: CommandContext, cluster: Cluster, installed: Installed, login: 
         elif member.name in {result.member for result in results}:
             result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries")
         else:
-            member_operations.announce_restart(context, member.name, plan.names[1:])
+            member_operations.announce_restart(context, cluster.scope, member.name, plan.names[1:])
             result = _restart(context, cluster, member, installed, login)
         results.append(result)
         context.print_message(member_operations.describe(result))

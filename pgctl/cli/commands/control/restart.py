@@ -258,7 +258,7 @@ def _restart(
             result = MemberResult(member.name, RequestOutcome.SKIPPED, why_ended)
         else:
             later = [each.name for each in members[place + 1 :]]
-            member_operations.announce_restart(context, member.name, later)
+            member_operations.announce_restart(context, cluster.scope, member.name, later)
             turn = replace(options, pending=True, version=None) if member in members[:place] else options
             if options.scheduled_at:
                 result = _schedule(context, cluster.scope, member, options, timeout, in_turn=len(members) > 1)
