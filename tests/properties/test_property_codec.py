@@ -16,6 +16,7 @@ from pgctl.model.documents import tags as tags_documents
 from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
+from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy, Stage
 from pgctl.model.sync import SyncState
@@ -253,6 +254,7 @@ MEMBERS = st.builds(
     checkpoint_pending=st.booleans(),
     proxy_url=st.none() | TEXTS,
     site=st.none() | NAMES,
+    cluster=st.just(ClusterId()),  # it is not stored
     kept=st.dictionaries(st.sampled_from(["ttl", "synchronous_mode"]), st.integers() | st.text()),
     overrides=SENTENCES,
     problems=SENTENCES,

@@ -77,7 +77,7 @@ def test_bash_asks_the_program(prod: FakeCluster, tmp_path: Path, line: str, las
 def test_what_can_be_flushed(prod: FakeCluster) -> None:
     assert offered(prod, "flush", "prod", "") == {"a", "b", "c", "reinit", "restart", "switchover"}
     assert offered(prod, "flush", "") == {"prod", "a", "b", "c", "reinit", "restart", "switchover"}
-    assert offered(prod, "flush", "prod", "b", "r") == {"restart"}
+    assert offered(prod, "flush", "prod", "b", "r") == {"reinit", "restart"}
 
 
 def test_settings_and_parameters(prod: FakeCluster) -> None:

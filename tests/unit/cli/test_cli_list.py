@@ -262,8 +262,8 @@ def test_watch_shows_a_change_at_once_and_ends_well(prod: FakeCluster, while_wai
 
 def test_long_pending_reasons_are_shortened_for_people_only(prod: FakeCluster) -> None:
     long = "a" * 60
-    prod.member("b", pending_restart=True, pending_restart_reason={"archive_command": {"old_value": "", "new_value": long}})
-    assert "archive_command: [hidden, too long]" in prod.run("list").stdout
+    prod.member("b", pending_restart=True, pending_restart_reason={"cluster_name": {"old_value": "", "new_value": long}})
+    assert "cluster_name: [hidden, too long]" in prod.run("list").stdout
     assert long in prod.run("list", "-f", "json").stdout
 
 
