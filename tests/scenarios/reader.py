@@ -29,7 +29,7 @@ sync on|quorum  [strict]  [nodes 2]  [lag 100]  [published a,b,c  [votes 1] [old
                                                first; old: this member has written another since
 names 'ANY 1 ("b")'  [written ""]  [new]  [proven b,c]  [busy]  [started 2]       in force; seen for the first time;
                                                seconds since the server was first seen
-walsender b  lsn 0/50  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
+walsender b  lsn 0/50|unreported  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
 lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
 request  leader a  candidate b  at +60  fault  [seen 3] [allow-slot-loss]     a switchover or failover
@@ -369,7 +369,8 @@ def names(draft: Draft, words: Words) -> None:
 
 
 def walsender(draft: Draft, words: Words) -> None:
-    name, at = words.first(), words.lsn()
+    name = words.first()
+    at = None if words.flag("unreported") else words.lsn()
     state = next((state for state in ("sync", "quorum", "potential") if words.flag(state)), "async")
     number = 1 if state != "async" or words.flag("stale") else 0
     sender = WalSender("replicator", name, words.value("from", "10.0.0.2"), "streaming", state, number, at, at, at)

@@ -118,7 +118,10 @@ def returning(view: ReadView, published: PublishedVoters) -> Names:
     if started_at is None or view.now - started_at >= RETURN:
         return planner.NONE
     running = {member.name for member in view.cluster.members if _runs_and_may_be_synchronous(member)}
-    return (published.voters & running) - evidence.streaming(view).keys()
+    # A walsender streams before its standby has sent a position, and without one that standby cannot be chosen.
+    senders = evidence.streaming(view)
+    connected = {name for name, sender in senders.items() if evidence.position(view, sender) is not None}
+    return (published.voters & running) - connected
 
 
 def _runs_and_may_be_synchronous(member: Member) -> bool:
