@@ -4,7 +4,6 @@ site_description: High availability for PostgreSQL
 site_dir: build/site
 strict: true
 exclude_docs: pgctl.1
-not_in_nav: /*.md                 # addresses that earlier releases print
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
 hooks: [scripts/site_hooks.py]
 extra_css: [images/site.css]

@@ -82,7 +82,7 @@ def find_ca(member: str, fingerprint: str) -> str:
     if not shown:
         raise PeerError(
             f"{member} does not speak TLS at port {port}",
-            hint="Hosts join a cluster that `pgctl setup` has made; to others add them by hand: docs/install.md.",
+            hint="Hosts join a cluster that `pgctl setup` has made; to others add them by hand: docs/how-to/own-dcs.md.",
         )
     for certificate in shown:
         if ca.fingerprint(certificate).startswith(fingerprint):

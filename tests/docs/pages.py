@@ -6,8 +6,6 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PARTS = ("guide", "how-to", "reference", "internals")
-FORWARDS = ("install.md", "kubernetes.md", "members.md", "monitoring.md")
-"""Addresses that earlier releases print. Each only links to where its subject is."""
 
 _FENCED = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 

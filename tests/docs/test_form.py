@@ -13,7 +13,7 @@ SOURCES = ("pgctl", "monitoring", "systemd", "kubernetes", "scripts", "bench")
 
 def test_every_page_is_in_one_of_the_parts() -> None:
     found = {str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.parent.name not in pages.PARTS}
-    assert found - {"index.md"} == set(pages.FORWARDS)
+    assert found == {"index.md"}
 
 
 @pytest.mark.parametrize("page", pages.every(), ids=lambda page: str(page.relative_to(ROOT)))

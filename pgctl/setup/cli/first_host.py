@@ -128,7 +128,7 @@ def _store(url: str, scope: str) -> StoreSection:
     if section.kind == "kubernetes":
         raise ConfigError(
             "with Kubernetes as the DCS each member is a pod, and this is a host",
-            hint="docs/kubernetes.md has a cluster to start from. On hosts leave out --store: setup then runs etcd.",
+            hint="Start from docs/how-to/kubernetes.md. On hosts leave out --store: setup then runs etcd.",
         )
     known = [key.place.partition(".")[2] for key in table.TABLE if key.place.startswith(f"{section.kind}.")]
     if wrong := [name for name in section.options if name not in known]:

@@ -191,7 +191,7 @@ def new_token(context: CommandContext) -> str:
             raise ConfigError("a witness cannot create tokens", hint="Run this on a host that has a server.")
         raise ConfigError(
             "hosts cannot join this cluster by a token",
-            hint="Only a cluster from `pgctl setup` has tokens. For others see docs/install.md.",
+            hint="Only a cluster from `pgctl setup` has tokens. For others see docs/how-to/own-dcs.md.",
         )
     store = context.store(context.scope(None))
     token = admission.new_token(store, certificate, secrets.token_hex(16), context.clock.wall())
