@@ -35,10 +35,9 @@ def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[st
         unknown.append("  The poolers answer this command only as root on a member's host.")
     listed = [*(f'  database "{database}", role "{role}"' for database, role in sorted(users)), *unknown]
     return (
-        f"Earlier releases printed connection strings for the pooler (port {POOLER_PORT}) by default. There a session loses "
-        "its isolation level, role, search_path, advisory locks and temporary tables without an error, which can change "
-        "results. Unless an application is made for transaction pooling, give it the string that `pgctl dsn --for DRIVER` "
-        f"prints now (port {WRITE_PORT}).",
+        f"Through the pooler (port {POOLER_PORT}) a session loses its isolation level, role, search_path, advisory locks "
+        "and temporary tables without an error, which can change results. Unless an application is made for transaction "
+        f"pooling, give it the string that `pgctl dsn --for DRIVER` prints (port {WRITE_PORT}).",
         "These use the pooler now, or did recently:" if listed else "No application uses the pooler now.",
         *listed,
     )
