@@ -113,6 +113,7 @@ class Injector:
             **self._operator.strikes(act, node),
             "kill agent": lambda: self._kill(node, lasts),
             "restart agent": lambda: self._kill(node, min(lasts, 2.0)),
+            "reboot": lambda: node.reboot(lasts),
             "old fence record": lambda: self._replace_agent(node),
             "freeze agent": lambda: self._freeze(node, lasts),
             "stick loop": lambda: self._hold(node, agent.LOOP, lasts),

@@ -131,6 +131,8 @@ class Watchers:
         for node in self._nodes.values():
             if node.alive:
                 node.agent.store.changed(keys)
+        if "events" in keys:
+            self._world.record.journals.append((self._world.now, *stored.histories(self._world.shared_store)))
         notes = {"leader": self._leader_changed, "sync": self._sync_changed, "failover": self._request_changed,
                  "initialize": self._claimed, "config": self._configured,
                  "failsafe": self._failsafe_changed}  # fmt: skip

@@ -7,11 +7,13 @@ not the agent lives. tests/contract runs the same jobs on this class and on the 
 from collections.abc import Callable
 from copy import copy
 from dataclasses import replace
+from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, Self
 
 from pgctl.model import permission as permissions
 from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.events import LostWal
 from pgctl.model.holdups import CHECKPOINT_STEP
 from pgctl.model.permission import Permission, Removal
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
@@ -26,7 +28,7 @@ from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
 from pgctl.primitives.units import Instant
 from tests.sim import logical_model, workload_model
-from tests.sim.postgres_model import Server, records, server_name
+from tests.sim.postgres_model import RECORD, Server, records, server_name
 from tests.sim.record_agents import PromotionWaited, RewindLackedWal, Rewound, SlotChanged
 from tests.sim.scheduler import Event, sleep
 
@@ -75,7 +77,7 @@ class LocalServer:
         self._in_cycle = True  # a cycle has read the DCS, and probes the server next
 
     end_orphans = wait_for_callback = close = insist = failed_start = staticmethod(nothing)
-    check_restart = keep_data = own_wal = staticmethod(nothing)
+    check_restart = keep_data = staticmethod(nothing)
 
     # --- time and chance ------------------------------------------------------------------------------------------------
 
@@ -117,7 +119,7 @@ class LocalServer:
     def probe(self, budget: float) -> ServerState:
         self._step(budget)
         server = self.model
-        state = server.look(self.world.replication.senders(server))
+        state = self._with_last_commit(server.look(self.world.replication.senders(server)))
         if self.node.dies_in_cycle and self._in_cycle:
             self.node.dies_in_cycle = False
             self.node.crash_server()
@@ -138,6 +140,26 @@ class LocalServer:
             checkpointer_idle=old.checkpointer_idle,
             problem=UNANSWERED,
         )
+
+    def _with_last_commit(self, state: ServerState) -> ServerState:
+        server = self.node.server
+        replayed = server.flushed - server.unreplayed
+        commits = self.world.record.commits
+        last = next((commits[server.wal[at]] for at in reversed(range(replayed)) if server.wal[at] in commits), None)
+        if last is None:
+            return state
+        wall = round(self.world.clock.wall() - self.world.now) + last[0]
+        if state.phase is Phase.STANDBY:
+            return replace(state, replay_timestamp=datetime.fromtimestamp(wall, UTC).isoformat())
+        crashed = state.phase is Phase.DOWN and server.control == "in production"
+        return replace(state, wal_written_at=wall) if crashed and server.flushed > server.checkpoint_at else state
+
+    def own_wal(self, source: Upstream, budget: float) -> LostWal | None:
+        other = self._reached(source)
+        if other is None:
+            raise ServerError("the source does not answer")
+        own = set(self.model.wal) - set(other.wal)
+        return LostWal(len(own) * RECORD, len(own & self.world.record.commits.keys())) if own else None
 
     def postmaster_fd(self) -> Event | None:
         return self._exit

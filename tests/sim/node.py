@@ -188,6 +188,15 @@ class Node:
         self.mark.unlink()
         self.host_up = False
 
+    def reboot(self, lasts: float) -> None:
+        """The agent gets SIGTERM. Once it has ended, the host is off for so many seconds."""
+        if self.alive:
+            self.agent.real.loop.stop()
+            self.world.at(0.5, lambda: self.reboot(lasts))
+        else:
+            self.lose_host()
+            self.world.at(lasts, self.boot)
+
     def boot(self) -> None:
         self.host_up = True
         self.server.appear()

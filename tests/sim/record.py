@@ -6,6 +6,7 @@ Instants are the world's true time in seconds; positions are counts of log recor
 from dataclasses import dataclass, field
 
 from pgctl.model.events import Journal
+from pgctl.model.history import History
 from pgctl.model.sync import SyncState
 from tests.sim.modes import Mode
 from tests.sim.record_agents import AgentEvent
@@ -376,6 +377,10 @@ class Record:
     """Modes whose settings are in force as well."""
     nosync: frozenset[str] = frozenset()
     sites: dict[str, str] = field(default_factory=dict)
+    commits: dict[int, tuple[float, str]] = field(default_factory=dict)
+    """Each commit's record, acknowledged or not → when and where it was written."""
+    journals: list[tuple[float, Journal, History]] = field(default_factory=list)
+    """Each version of the event history, with the time at which it was written and `/history` then."""
 
     @property
     def modes(self) -> frozenset[Mode]:

@@ -119,6 +119,7 @@ class Replication:
         begun = len(server.wal)
         self._next_record += ticks
         server.wal.extend(range(first, first + ticks))
+        self._world.record.commits.update((first + n, (at + n * EVERY, server.name)) for n in range(ticks))
         if server.waits or server.slow_disk:
             server.waiting.extend((begun + n + 1, first + n, at + n * EVERY) for n in range(ticks))
             if not server.slow_disk:

@@ -1,8 +1,10 @@
 """What the store holds, as the checkers' record tells of it: a look from outside, without a member's way to the store."""
 
 from pgctl.dcs import keys
+from pgctl.model import events
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.history import History
 from pgctl.model.sync import SyncState
 from tests.inproc import SharedStore
 
@@ -29,6 +31,11 @@ def optime(shared_store: SharedStore) -> int:
 def latest_timeline(shared_store: SharedStore) -> int:
     text = _text(shared_store, keys.HISTORY)
     return 1 if text is None else cluster_documents.read_history(text).timeline
+
+
+def histories(shared_store: SharedStore) -> tuple[events.Journal, History]:
+    journal = events.read(_text(shared_store, keys.EVENTS) or "")
+    return journal, cluster_documents.read_history(_text(shared_store, keys.HISTORY) or "")
 
 
 def paused(shared_store: SharedStore) -> bool:
