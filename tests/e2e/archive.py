@@ -38,6 +38,18 @@ def back_up(cluster, name, place, *options):
     subprocess.run(command, check=True, env=environment, capture_output=True, timeout=60)
 
 
+def switch_and_wait(cluster, name, timeout=240):
+    """Ends the primary's segment, and returns its name once it is archived.
+
+    A checkpoint may remove an archived segment and its `.done` within milliseconds. It removes none that still waits.
+    """
+    ((segment,),) = cluster.query(name, "SELECT pg_walfile_name(pg_switch_wal())")
+    file = Path(cluster.plan.data_dir(cluster.plan.node(name)), "pg_wal", segment)
+    done = file.parent / f"archive_status/{segment}.done"
+    cluster.wait(f"{segment} is archived", lambda: done.exists() or not file.exists(), timeout)
+    return segment
+
+
 class PgBackRest:
     """Its repository below `directory`; every member archives there, and any can be backed up."""
 

@@ -51,10 +51,7 @@ def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, withi
     cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
     ((moment,),) = cluster.query(former, "SELECT clock_timestamp()::text")
     cluster.query(former, "DROP TABLE lost")
-    cluster.query(former, "SELECT pg_switch_wal()")
-    segment = "SELECT last_archived_wal >= pg_walfile_name(pg_switch_wal()) FROM pg_stat_archiver"
-    cluster.wait("the WAL is archived", lambda: cluster.query(former, segment) != [(None,)])
-    cluster.query(former, "SELECT pg_switch_wal()")
+    archive.switch_and_wait(cluster, former)
     name = former if within_lease else standby
     if within_lease:
         cluster.lose_host(name)

@@ -19,6 +19,7 @@ from pgctl.backup import service as services
 from pgctl.model.backup import pgbackrest_needed
 from pgctl.postgresql.config import own_file
 from tests.e2e import storage
+from tests.e2e.archive import switch_and_wait
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.upgrading import let_pg_upgrade_in
 
@@ -61,10 +62,7 @@ def archive_all(cluster):
     """Writes, and returns the segment once it is archived."""
     leader = cluster.leader()
     cluster.query(leader, "CREATE TABLE IF NOT EXISTS t (id int); INSERT INTO t VALUES (1)")
-    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
-    done = data_dir(cluster, leader) / f"pg_wal/archive_status/{segment}.done"
-    cluster.wait("the segment is archived", done.exists, LONG)
-    return segment
+    return switch_and_wait(cluster, leader)
 
 
 def rows(cluster, name):
