@@ -7,7 +7,7 @@ while that is unreachable, its segments stay in pg_wal, and are copied from ther
 import logging
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -100,6 +100,7 @@ class Forwarding:
         if archive.identifier != identifier:
             raise ServerError("the repository is not yet prepared for these data")
         stored = read(Ordinal.SECOND, second, archive)
+        self._oldest_at_start = self._read_oldest_kept()
         # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
         local = WalFiles.of(local_files(self._instance, line))
         oldest = oldest_needed(archive, stored.files, local)
@@ -125,7 +126,8 @@ class Forwarding:
 
     def forward(self) -> Iterator[int]:
         """Forwards all that is complete by now. Yields before each file how many are left. Raises ServerError."""
-        complete = self._wal.numbers(local_files(self._instance, self._line))
+        # With a small pg_wal a segment can be archived and recycled between two calls, and so is never seen there.
+        complete = self._wal.numbers(local_files(self._instance, self._line)) or self._read_recycled()
         if complete and (self._newest is None or complete[-1] > self._newest):
             begin = complete[0] if self._newest is None else self._newest + 1
             self._queue += map(self._wal.name, range(begin, complete[-1] + 1))
@@ -141,6 +143,15 @@ class Forwarding:
                         self._second.push_wal(self._place / name)
                 finally:
                     shutil.rmtree(self._place, ignore_errors=True)
+
+    def _read_recycled(self) -> Sequence[int]:
+        """Returns the segments that have left pg_wal since the comparison. Raises ServerError."""
+        return range(self._oldest_at_start, self._read_oldest_kept()) if self._oldest_at_start else ()
+
+    def _read_oldest_kept(self) -> int:
+        """Returns the number of the first segment in pg_wal, or 0 if it has none of this history. Raises ServerError."""
+        with explained(f'could not read "{self._instance.wal_dir}"'):
+            return min(self._wal.numbers(os.listdir(self._instance.wal_dir)), default=0)
 
     def _copy_local(self, name: str, path: Path) -> bool:
         """A checkpoint renames a segment before it is written again. So the copy is whole if the name outlives it."""

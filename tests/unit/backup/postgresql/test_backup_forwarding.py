@@ -37,31 +37,45 @@ def test_only_complete_segments_of_the_servers_own_history_are_taken_from_pg_wal
     assert forwarding.local_files(instance, line) == {name(3), name(4), name(5, 2), "00000002.history"}
 
 
-@pytest.mark.parametrize(("is_recycled", "forwarded"), [(False, b"local"), (True, b"archived")])
-def test_a_segment_that_is_recycled_during_the_copy_comes_from_the_archive(tmp_path, monkeypatch, is_recycled, forwarded):
-    (marks := tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+def begin(data_dir, monkeypatch):
+    """Returns the forwarding of a server that has completed segment 3, and the list of what it pushes."""
+    (marks := data_dir / "pg_wal/archive_status").mkdir(parents=True)
     (marks / f"{name(3)}.done").touch()
     (marks.parent / name(3)).write_bytes(b"local".ljust(SIZE))
     pushed = []
     tool = SimpleNamespace(
-        instance=SimpleNamespace(data_dir=tmp_path, wal_dir=marks.parent),
-        directory=tmp_path,
+        instance=SimpleNamespace(data_dir=data_dir, wal_dir=marks.parent),
+        directory=data_dir,
         read_current=lambda: Archive("15-1", "1", (), SIZE),
         fetch_wal=lambda _, path: path.write_bytes(b"archived"),
         push_wal=lambda path: pushed.append((path.name, path.read_bytes().strip())),
     )
+    monkeypatch.setattr(forwarding.PgBackRest, "of", lambda *_: tool)
+    empty = SimpleNamespace(files=WalFiles(), unread=set(), read=lambda _: False)
+    return forwarding.Forwarding(tool, TimelineHistory(1), "1", lambda *_: empty), pushed
 
+
+@pytest.mark.parametrize(("is_recycled", "forwarded"), [(False, b"local"), (True, b"archived")])
+def test_a_segment_that_is_recycled_during_the_copy_comes_from_the_archive(tmp_path, monkeypatch, is_recycled, forwarded):
     def copy_during_checkpoint(source, target):
         with source.open("rb") as opened:
             source.rename(source.with_name(name(9))).write_bytes(b"later WAL")
             target.write_bytes(opened.read())
 
-    monkeypatch.setattr(forwarding.PgBackRest, "of", lambda *_: tool)
     if is_recycled:
         monkeypatch.setattr(shutil, "copyfile", copy_during_checkpoint)
-    empty = SimpleNamespace(files=WalFiles(), unread=set(), read=lambda _: False)
-    list(forwarding.Forwarding(tool, TimelineHistory(1), "1", lambda *_: empty).forward())
+    running, pushed = begin(tmp_path, monkeypatch)
+    list(running.forward())
     assert pushed == [(name(3), forwarded)]
+
+
+def test_segments_that_are_completed_and_recycled_between_two_rounds_are_forwarded_once(tmp_path, monkeypatch):
+    running, pushed = begin(tmp_path, monkeypatch)
+    list(running.forward())
+    (tmp_path / "pg_wal" / name(3)).rename(tmp_path / "pg_wal" / name(6))
+    list(running.forward())
+    list(running.forward())
+    assert pushed == [(name(3), b"local"), (name(4), b"archived"), (name(5), b"archived")]
 
 
 def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behind():
