@@ -131,11 +131,9 @@ class Watchers:
         for node in self._nodes.values():
             if node.alive:
                 node.agent.store.changed(keys)
-        if "events" in keys:
-            self._world.record.journals.append((self._world.now, *stored.histories(self._world.shared_store)))
         notes = {"leader": self._leader_changed, "sync": self._sync_changed, "failover": self._request_changed,
                  "initialize": self._claimed, "config": self._configured,
-                 "failsafe": self._failsafe_changed}  # fmt: skip
+                 "failsafe": self._failsafe_changed, "events": self._told}  # fmt: skip
         for key in sorted(keys & notes.keys()):
             self._world.at(0.0, notes[key])
 
@@ -176,6 +174,9 @@ class Watchers:
         sync = stored.sync(self._world.shared_store)
         self._world.tell(f"/sync: {sync.leader or 'nobody'} with {', '.join(sync.standbys) or 'nobody'}, {sync.quorum}")
         self._world.note(SyncSet(self._world.now, sync, *spread.of(self._world)))
+
+    def _told(self) -> None:
+        self._world.record.journals.append((self._world.now, *stored.histories(self._world.shared_store)))
 
     def _claimed(self) -> None:
         row = self._world.shared_store.rows.get("initialize")
