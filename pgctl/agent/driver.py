@@ -62,9 +62,9 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Rebuild, Stop
 from pgctl.ha.types.view import Lease, ShowView
 from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import Subject
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.quotes import Subject
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.postgresql.failures import PASSING

@@ -8,9 +8,9 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.agent.system import updates
 from pgctl.model import hazards, health
-from pgctl.model import inspection as inspections
 from pgctl.model.cluster import Cluster
-from pgctl.model.inspection import Inspection, ProxyProbe
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import ProxyProbe
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT, Proxy
@@ -44,7 +44,7 @@ class Inspector:
         self._proxy: ProxyProbe | None = None
         self._held_address = (False, False)
         """Whether this host had the virtual address at the last two polls. While it moves, two hosts may seem to."""
-        services.published_state.renew_inspection = self._renew
+        services.published_state.renew_observations = self._renew
         services.published_state.repeat_trials = self._repeat_trials
 
     def tasks(self) -> list[Task]:
@@ -85,13 +85,13 @@ class Inspector:
         if self._hazard != before:
             self._services.wakeup.set()
 
-    def _findings(self) -> Inspection:
+    def _findings(self) -> MemberReport:
         return self._examiner.findings()._replace(proxy=self._proxy)
 
     def _publish(self) -> None:
         published = self._services.published_state
         postmaster = published.last_view.server.postmaster
-        published.inspection = self._findings()._replace(
+        published.observations = self._findings()._replace(
             hazard=self._hazard,
             trials_under_way=self._is_repeating,
             installed=updates.installed_version(),
@@ -130,7 +130,7 @@ class Inspector:
         if not answer.reachable:
             return self._hazard
         self._compared = (leader.name, own), now
-        own_status = PeerStatus(services.name, True, body={"pgctl": inspections.to_mapping(own)})
+        own_status = PeerStatus(services.name, True, report=own)
         return hazards.find(cluster, own_status, answer) or ""
 
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:

@@ -220,7 +220,7 @@ class Loop:
             config_request=self._executor.config_request,
             ended_requests=self._executor.ended.events,
             forgotten=self._executor.forgotten,
-            hazard=services.published_state.inspection.hazard,
+            hazard=services.published_state.observations.hazard or "",
             silent=services.hosts.silent,
             contact=services.published_state.contact,
         )

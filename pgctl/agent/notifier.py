@@ -18,7 +18,7 @@ from pgctl.rest import schema
 from pgctl.rest.operations import Notified
 from pgctl.verdict import alerts, heartbeat, receivers
 from pgctl.verdict.alerts import Alert, Alerting
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading
 
 log = logging.getLogger(__name__)
 
@@ -114,7 +114,7 @@ class Notifier:
         """Returns whether another member is the leader and runs pgctl's agent, so that the heartbeat falls to that one."""
         view = self._services.published_state.last_view
         answer = self._ask(view.cluster.leader_name) if view.cluster is not None and view.another_leads else None
-        return answer is not None and bool(own_fields(answer))
+        return answer is not None and answer.report.is_from_pgctl
 
     def _ask(self, name: str | None) -> PeerStatus | None:
         """Polls one member. Returns None unless the last cycle has found it in the DCS, and its host answering."""

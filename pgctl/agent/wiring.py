@@ -49,9 +49,9 @@ from pgctl.ha.types.view import MemberConfig
 from pgctl.model import addresses, health, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import NOT_REPEATED, Subject
 from pgctl.model.member import MemberName
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.quotes import NOT_REPEATED, Subject
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import (
     ConfigError,

@@ -9,7 +9,8 @@ from pgctl.model.backup import Ordinal, Problem, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Check, Impact, stored
-from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 _UNCHECKED_FOR = 3600.0
 _KEY_URGENT_WITHIN = 3 * 86400
@@ -32,7 +33,7 @@ _DISPLACED = (
 )
 
 
-def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the archive's problems, as `list --check` does: first the leader's own, then those of the repositories."""
     evidence = f"{cluster.leader_name} reports this"
     leader = cluster.leader_member
@@ -40,18 +41,18 @@ def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
         is_archiver = _archiver_fails(cluster, reading) if place == 0 else False
         if repository.in_use(cluster.settings):
-            yield Fact(text, evidence, _remedy(Problem("" if is_archiver is False else "archiving", text), cluster))
+            yield Finding(text, evidence, _remedy(Problem("" if is_archiver is False else "archiving", text), cluster))
         else:
-            yield Fact(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
+            yield Finding(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
     for problem in cluster.backup.problems:
-        yield Fact(problem.text, evidence, _remedy(problem, cluster))
+        yield Finding(problem.text, evidence, _remedy(problem, cluster))
 
 
 def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
     """Returns whether the last attempt of the leader's archiver has failed, or None if the leader does not say."""
     answer = reading.by_name.get(cluster.leader_name or "")
-    fields = own_fields(answer) if answer is not None else {}
-    return bool(fields.get("archive_failure")) if fields else None
+    failure = answer.report.archive_failure if answer is not None else None
+    return None if failure is None else bool(failure)
 
 
 def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool | None) -> str:
@@ -70,7 +71,7 @@ def _remedy(problem: Problem, cluster: Cluster) -> str:
     return remedy.format(scope=scope, second=" --second" if is_second else "", listing=f"pgctl backup list {scope}")
 
 
-def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports what does not keep the cluster from being restored as it is now."""
     listing = f"pgctl backup list {shlex.quote(cluster.scope)}"
     for ordinal in Ordinal:
@@ -78,23 +79,23 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         for gap in state.gaps:
             evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
             remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
-            yield Fact(ordinal.about(gap), evidence, remedy)
+            yield Finding(ordinal.about(gap), evidence, remedy)
         if state.restore_options and not state.displaced_by:
             yield _plain_restore(state, ordinal)
         for name, why in state.member_errors.items():
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
-            yield Fact(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
+            yield Finding(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
         unchecked = reading.now.timestamp() - state.checked_at
         if repository.in_use(cluster.settings, ordinal) and state.checked_at and unchecked > _UNCHECKED_FOR:
             text = ordinal.about("the leader does not check the repository")
-            yield Fact(
+            yield Finding(
                 text,
                 f"the last check was {show_duration(unchecked)} ago",
                 "update the leader's agent, because only pgctl's agent takes backups",
             )
 
 
-def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGENT_WITHIN) -> Iterator[Fact]:
+def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGENT_WITHIN) -> Iterator[Finding]:
     """Reports each shared access signature that expires within so many seconds."""
     for ordinal in Ordinal:
         state = cluster.backup.of(ordinal)
@@ -104,17 +105,17 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
             second = " --second" if ordinal is Ordinal.SECOND else ""
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
             remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"
-            yield Fact(f"the shared access signature for {state.repository} {when}", "the signature says so", remedy)
+            yield Finding(f"the shared access signature for {state.repository} {when}", "the signature says so", remedy)
 
 
-def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Fact:
+def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Finding:
     evidence = "the newest backup is of another history"
     until = "backup"
     if state.restore_timeline:
         evidence = f"timeline {state.highest_timeline} in the repository is of another history"
         until = "switchover, which opens a higher timeline"
     remedy = f"give `pgbackrest restore` {state.restore_options} until the next {until}. pgctl's own restores need nothing"
-    return Fact(ordinal.about("pgBackRest's defaults would not restore this cluster's data"), evidence, remedy)
+    return Finding(ordinal.about("pgBackRest's defaults would not restore this cluster's data"), evidence, remedy)
 
 
 def _base_backup(cluster: Cluster, reading: Reading) -> str:

@@ -71,7 +71,7 @@ def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[
     """Asks the agent, or else the server: that may run without its agent, or have the only port that a firewall passes."""
     with suppress(PgctlError):
         status = _read_status(candidate, stored)
-        if status.body:
+        if status.answered:
             return _judge(candidate, status, identifiers)
     place = addresses.host_port(candidate.address.conn_url)
     if place and stored.ca_certificate and not candidate.of_partner and _is_certified(place, stored.ca_certificate):
@@ -81,7 +81,7 @@ def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[
 
 def _judge(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> str | None:
     """Returns what an agent's answer shows. A standby cluster outlives its source, and counts only once it is promoted."""
-    scope = json_values.fields(status.body.get("patroni")).get("scope")
+    scope = status.report.scope
     is_same = status.identifier in identifiers and candidate.scope in ("", scope)
     if not is_same or (candidate.of_partner and not status.primary):
         return None

@@ -6,10 +6,9 @@ from datetime import UTC, datetime
 
 from pgctl.backup import checks, repository
 from pgctl.model.backup import RepositoryState
-from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Extension
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading
 
 _KEY_SHOWN_WITHIN = 30 * 86400
 
@@ -24,7 +23,7 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Backups", _summary(first, now) if first.repository else _own(reading)
         if second.repository:
             yield "Backups 2", _summary(second, now)
-        if expiring := [fact.problem for fact in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
+        if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
             yield "Warning", "; ".join(expiring)
 
 
@@ -59,7 +58,7 @@ def _tested(state: RepositoryState, now: float) -> str:
 def _own(reading: Reading) -> str:
     """What is known of backups that pgctl does not take."""
     leader = reading.by_name.get(reading.last_leader)
-    ended = json_values.seconds(own_fields(leader).get("last_backup")) if leader else None
+    ended = leader.report.last_backup if leader else None
     if ended is None:
         return "none known; `pgctl backup enable` sets them up"
     return f"taken by another program; the last ended {show_duration(reading.now.timestamp() - ended)} ago"

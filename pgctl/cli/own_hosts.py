@@ -8,7 +8,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.config.sections import PostgresSection
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.verdict.reading import Fact
+from pgctl.verdict.finding import Finding
 
 
 class Votes(Protocol):
@@ -29,7 +29,7 @@ def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[st
     features.load_setup("proxies").forget(context, cluster, names)
 
 
-def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
+def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
     """Connects through the proxies as a client would. `name` is this host's member."""
     yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)
 

@@ -6,10 +6,11 @@ The leader of a standby cluster is compared with its remote primary by the same 
 
 from enum import StrEnum
 
-from pgctl.model import health, inspection, sync_eligibility, trials
+from pgctl.model import health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
+from pgctl.model.trials import FailedTrial, Trial
 
 
 class Hazard(StrEnum):
@@ -42,9 +43,9 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
     """The first hazard that the two answers show."""
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
-    if failures := trials.unlike_primary(member, leader):
+    if failures := _failed_unlike_primary(member, leader):
         return Hazard(failures[0].trial)
-    if trials.refused_replication(member, leader):
+    if _refused_replication(member, leader):
         return Hazard.REPLICATION
     return Hazard.COLLATION if other_collation(member, leader) else None
 
@@ -62,17 +63,19 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
     """Whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
     proxy = cluster.settings.proxy
-    probes = (inspection.proxy_probe(each) for each in (member, leader) if each is not None)
+    probes = (each.report.proxy for each in (member, leader) if each is not None)
     probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
     return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or probed)
 
 
 def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None:
     """How its C library or ICU differs from the leader's, after the member's name in a sentence."""
-    if leader is None or not (locales := inspection.of(member).sorts_unlike(inspection.of(leader))):
+    if leader is None:
         return None
-    own, leaders = (inspection.of(each).collations[locales[0]] for each in (member, leader))
-    return f"has collation version {own} for {locales[0]}, and {leader.name} has {leaders}"
+    for locale, own in (member.report.collations or {}).items():
+        if (leaders := (leader.report.collations or {}).get(locale, own)) != own:
+            return f"has collation version {own} for {locale}, and {leader.name} has {leaders}"
+    return None
 
 
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
@@ -80,7 +83,7 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     hazard = find(cluster, member, leader) or member.hazard
     if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
         return f"{differs}, so indexes on text could be corrupted"
-    failures = (*trials.unlike_primary(member, leader), trials.refused_replication(member, leader))
+    failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
     if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
         target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
         return f"{describe(hazard)} ({target}{failure.message})"
@@ -89,12 +92,27 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
 
 def untried(member: PeerStatus) -> str | None:
     """Returns why it is unknown whether the member has a hazard, to follow its name in a sentence."""
-    count = inspection.of(member).untried_databases
+    count = member.report.untried_databases
     return f"has not tried {count} of its databases yet" if count else None
 
 
 def losses(leader: PeerStatus | None) -> tuple[str, ...]:
     """What no promotion keeps, whichever standby it is of."""
-    tables = inspection.of(leader).unlogged_tables if leader else ()
+    tables = (leader.report.unlogged_tables or ()) if leader else ()
     more = " and others" if len(tables) > 1 else ""
     return (f"the rows of unlogged tables ({tables[0]}{more})",) if tables else ()
+
+
+def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:
+    """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
+    if leader is None or leader.report.failed_trials is None:
+        return ()
+    shared = {(failure.trial, failure.target) for failure in leader.report.failed_trials}
+    local = (failure for failure in member.report.failed_trials or () if failure.trial in (Trial.DATABASE, Trial.LIBRARY))
+    return tuple(failure for failure in local if (failure.trial, failure.target) not in shared)
+
+
+def _refused_replication(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
+    """Returns why the leader could not stream from this member after a switchover, or None if it could."""
+    failures = leader.report.failed_trials if leader else None
+    return next((each for each in failures or () if (each.trial, each.target) == (Trial.REPLICATION, member.name)), None)

@@ -4,10 +4,7 @@ An address in the DCS can outlive its member. The keys of a retired cluster rema
 address of a Pod goes to the next Pod.
 """
 
-from collections.abc import Mapping
 from typing import NamedTuple
-
-from pgctl.model.values import json_values
 
 
 class ClusterId(NamedTuple):
@@ -22,22 +19,29 @@ class ClusterId(NamedTuple):
     """
 
 
-def mismatch(name: str, cluster: ClusterId, status: Mapping[str, object]) -> str | None:
+class AgentId(NamedTuple):
+    """Who an agent says that it is. A field that it does not report is None."""
+
+    scope: str | None
+    name: str | None
+    identifier: str | None
+
+
+def mismatch(name: str, cluster: ClusterId, agent: AgentId) -> str | None:
     """Returns why an answer to `GET /patroni` is not from that member, as the end of a sentence, or None if it is.
 
     An empty `name` stands for any member. Patroni 3.0.2 does not report the member's name.
     """
     if not cluster.scope:
         return None
-    agent = json_values.fields(status.get("patroni"))
-    if agent.get("scope") is None:
+    scope = agent.scope
+    if scope is None:
         return "does not say which cluster it belongs to"
-    scope = str(agent["scope"])
     if not _is_same_scope(scope, cluster.scope):
         return f'belongs to the cluster "{scope}", not to "{cluster.scope}"'
-    if name and str(agent.get("name", name)) != name:
-        return f'is the member "{agent["name"]}", not "{name}"'
-    identifier = json_values.text(status.get("database_system_identifier"))
+    if name and agent.name not in (None, name):
+        return f'is the member "{agent.name}", not "{name}"'
+    identifier = agent.identifier
     if identifier and cluster.identifier and identifier != cluster.identifier:
         return f'belongs to another cluster called "{scope}", with the system identifier {identifier}'
     return None

@@ -60,7 +60,7 @@ class Report(NamedTuple):
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
-    """What its trials have found, with the fields of its status (`model.inspection`)."""
+    """What its trials have found, as `member_report.write_own` writes it."""
     hazard: str = ""
     """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
     logical_slots: tuple[str, ...] = ()

@@ -1,14 +1,14 @@
 """What a member answers to a status request: the agent compares candidates by it, the command line shows it."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, auto
 
 from pgctl.model import lsn as lsns
 from pgctl.model import sync
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Tags, nothing
+from pgctl.model.member import Tags
+from pgctl.model.member_report import NO_REPORT, MemberReport
 from pgctl.model.server import WalEnd, WalSender
 
 
@@ -28,7 +28,7 @@ class PeerStatus:
 
     name: str
     reachable: bool
-    """It answered with positions. A member whose server is down answers without them, and then `body` is not empty."""
+    """It answered with positions. A member whose server is down answers without them, and has `answered`."""
     role: str = ""
     state: str = ""
     primary: bool = False
@@ -101,7 +101,13 @@ class PeerStatus:
     """Its host is up, and no agent listens there."""
     other_agent: bool = False
     """The agent of another member or cluster has its address."""
-    body: Mapping[str, object] = field(default_factory=nothing)
+    report: MemberReport = NO_REPORT
+    """All that it has said. The fields above are derived from it, or from its key in the DCS."""
+
+    @property
+    def answered(self) -> bool:
+        """Whether its agent has answered with a report, even if its server is down."""
+        return self.report != NO_REPORT
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))

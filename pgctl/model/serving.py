@@ -21,7 +21,7 @@ _SENTENCES = {
 }
 
 
-class Failure(NamedTuple):
+class FailedProbe(NamedTuple):
     """A cause that has held without a break `since` then. Its text does not change with time."""
 
     cause: Cause
@@ -35,8 +35,8 @@ class Failure(NamedTuple):
 class ProbeResult(NamedTuple):
     """What the probe has found so far."""
 
-    login: Failure | None = None
-    write: Failure | None = None
+    login: FailedProbe | None = None
+    write: FailedProbe | None = None
     """A test write that failed, or that has not ended yet, however young it is."""
     busy: str = ""
     """Why the last login failed, if that was for load, such as too many clients or a lock."""

@@ -3,9 +3,6 @@
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
-
 
 class Trial(StrEnum):
     """The values are published, and are the ids of the checks that report them."""
@@ -17,7 +14,7 @@ class Trial(StrEnum):
     REWIND = "rewind-login"  # a session on another member, with the privileges that pg_rewind needs
 
 
-class Failure(NamedTuple):
+class FailedTrial(NamedTuple):
     """A trial that has failed. `target` is the database, the library, or the member to which it has connected."""
 
     trial: str = ""
@@ -28,25 +25,3 @@ class Failure(NamedTuple):
     hint: str = ""
     expired: bool = False
     """The role's VALID UNTIL has passed. The server refuses such a password as if it were wrong."""
-
-
-def of(answer: PeerStatus | None) -> tuple[Failure, ...] | None:
-    """Returns a member's failures, or None if it has tried nothing, as Patroni and earlier releases."""
-    published = json_values.fields(answer.body.get("pgctl")).get("failed_trials") if answer else None
-    return tuple(json_values.record(Failure, row) for row in json_values.rows(published)) if published is not None else None
-
-
-def unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tuple[Failure, ...]:
-    """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
-    leaders = of(leader)
-    if leaders is None:
-        return ()
-    shared = {(failure.trial, failure.target) for failure in leaders}
-    local = (failure for failure in of(member) or () if failure.trial in (Trial.DATABASE, Trial.LIBRARY))
-    return tuple(failure for failure in local if (failure.trial, failure.target) not in shared)
-
-
-def refused_replication(member: PeerStatus, leader: PeerStatus | None) -> Failure | None:
-    """Returns why the leader could not stream from this member after a switchover, or None if it could."""
-    wanted = (Trial.REPLICATION, member.name)
-    return next((failure for failure in of(leader) or () if (failure.trial, failure.target) == wanted), None)

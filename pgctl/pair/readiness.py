@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 from pgctl.model import hazards, health, partner
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import member_report
 from pgctl.model.hazards import Hazard
 from pgctl.model.member import Member
 from pgctl.model.partner import Lag, Link, Report
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
-from pgctl.model.values import json_values
 from pgctl.model.values.pair import Pair
 from pgctl.primitives.units import show_duration
 
@@ -45,7 +45,7 @@ def link_in(answers: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Li
     """Returns the link as the leader shows it, or without a leader the one that was used last. Others have old ones."""
     links = []
     for answer in answers:
-        link = partner.read_link(json_values.fields(answer.body.get("pgctl")).get("pair"))
+        link = partner.read_link(answer.report.pair)
         if link is not None and link.own.pair_id == pair.id and leader in (None, answer.name):
             links.append(link)
     return min(links, key=lambda link: (link.partner is None, link.silent_for), default=None)
@@ -120,7 +120,7 @@ def losses(primary: Report) -> tuple[str, ...]:
 
 
 def _as_status(report: Report) -> PeerStatus:
-    return PeerStatus(report.member, True, hazard=report.hazard, body={"pgctl": report.findings})
+    return PeerStatus(report.member, True, hazard=report.hazard, report=member_report.read_own(report.findings))
 
 
 def author(report: Report) -> Member:
@@ -137,7 +137,7 @@ def leaders(link: Link) -> list[Member]:
 
 def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:
     """Returns the link with the findings in these answers, because those in a report may be a minute old."""
-    findings = {answer.name: json_values.mapping(answer.body.get("pgctl")) for answer in answers}
+    findings = {answer.name: member_report.write_own(answer.report) for answer in answers}
 
     def renewed(report: Report) -> Report:
         return report._replace(findings=findings.get(report.member) or report.findings)

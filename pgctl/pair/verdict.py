@@ -12,7 +12,8 @@ from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
 from pgctl.verdict.checks import Check, Extension, Impact, stored
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 _FAR_BEHIND = 60.0
 """Seconds of lag that need a person."""
@@ -26,10 +27,10 @@ def link_of(reading: Reading, pair: Pair) -> Link | None:
     return readiness.link_in(reading.answers, pair, reading.cluster.leader_name if reading.cluster else None)
 
 
-def _paired(find: Callable[[Reading, Pair, Link], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+def _paired(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if a member has said how it reaches the partner."""
 
-    def run(reading: Reading) -> Iterable[Fact]:
+    def run(reading: Reading) -> Iterable[Finding]:
         pair = reading.known.settings.pair if reading.known else None
         link = link_of(reading, pair) if pair else None
         return find(reading, pair, link) if pair and link else ()
@@ -37,7 +38,7 @@ def _paired(find: Callable[[Reading, Pair, Link], Iterable[Fact]]) -> Callable[[
     return run
 
 
-def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a cluster that accepts no writes until it hears of its partner, and names the way out."""
     if link.own.accepts_writes or not readiness.is_broken(link):
         return
@@ -47,16 +48,16 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         f"Run `{_PROMOTE}` here only if {pair.partner} accepts no writes and will not be promoted"
     )
     if pair.step is Step.HANDED_OVER:
-        yield Fact(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
+        yield Finding(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
         problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
-        yield Fact(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
+        yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
     elif pair.is_primary and link.own.cleared_ago is None:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
-        yield Fact(problem, evidence, remedy)
+        yield Finding(problem, evidence, remedy)
 
 
-def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a standby cluster that knows of no primary. If the other site is lost, only this one can say so."""
     if link.own.accepts_writes or reading.known is None or reading.known.settings.standby_cluster is None:
         return
@@ -70,15 +71,15 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fa
         remedy = f"`pgctl explain` at {reading.scope if pair.is_primary else pair.partner} says why"
     else:
         return
-    yield Fact(problem, evidence, remedy, follows=(("pair-waits", ""),))
+    yield Finding(problem, evidence, remedy, follows=(("pair-waits", ""),))
 
 
-def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     if not readiness.is_broken(link):
         return
     check = f"check the hosts of {pair.partner} and the network between the sites"
     lost = "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
-    yield Fact(
+    yield Finding(
         f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
         link.failure or "no answer in time",
         f"{check}. {lost}",
@@ -86,7 +87,7 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
     )
 
 
-def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a standby cluster that answers and does not keep up. It reports a missing stream itself."""
     if link.partner is None or readiness.is_broken(link):
         return
@@ -94,44 +95,46 @@ def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]
     lag = readiness.lag_of(link)
     where = f"`pgctl status` at {name} says why"
     if pair.is_primary and link.own.accepts_writes and not link.partner.streams:
-        yield Fact(f"the standby cluster {name} receives no WAL", link.partner.obstacle or "its leader reports this", where)
+        yield Finding(
+            f"the standby cluster {name} receives no WAL", link.partner.obstacle or "its leader reports this", where
+        )
     elif lag is not None and lag.seconds > _FAR_BEHIND:
         evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
         remedy = "check the bandwidth between the sites, and the disk of its leader"
         problem = f"the standby cluster {name} is {show_duration(lag.seconds)} behind"
-        yield Fact(problem, evidence, remedy, follows=(("remote-primary", ""),))
+        yield Finding(problem, evidence, remedy, follows=(("remote-primary", ""),))
 
 
-def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     if readiness.terms_conflict(link) and not readiness.is_broken(link):
-        yield Fact(
+        yield Finding(
             f"{reading.scope} and {pair.partner} disagree on their last change of roles",
             f"they have different records of term {link.own.term.number}",
             "upgrade pgctl on the hosts of both sites, and the agents resolve this",
         )
 
 
-def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     for name in readiness.common_names(link.own.members, pair.members):
         remedy = "on one of the two hosts run `pgctl leave`, and join again with --name"
-        yield Fact(f"{pair.partner} has a member {name} too", "PostgreSQL knows standbys by their names", remedy, name)
+        yield Finding(f"{pair.partner} has a member {name} too", "PostgreSQL knows standbys by their names", remedy, name)
 
 
-def _other_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Fact]:
+def _other_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     here = link.own.proxy
     if pair.leader and (bool(here.hosts), here.pooler) != (bool(pair.proxy.hosts), pair.proxy.pooler):
         remedy = "run `pgctl setup` at both sites with the same choice of --proxy and --pooler"
-        yield Fact(f"{pair.partner} does not have the same proxies as {reading.scope}", "their settings differ", remedy)
+        yield Finding(f"{pair.partner} does not have the same proxies as {reading.scope}", "their settings differ", remedy)
 
 
-def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a standby cluster whose leader does not stream, with or without a partner."""
     remote = cluster.settings.standby_cluster
     leader = cluster.leader_member
     if remote is None or not (remote.host or remote.port) or leader is None or leader.role != Role.STANDBY_LEADER:
         return
     if health.is_leading(leader) and not (health.is_streaming(leader) or leader.tags.nostream or leader.delayed_by):
-        yield Fact(
+        yield Finding(
             f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
             f"its leader {leader.name} does not stream",
             f"`{reading.command('explain', leader.name)}` says why",

@@ -1,10 +1,10 @@
-"""Keeps the failures of all that the agent runs. The agent publishes them as quotes, and the verdict makes findings."""
+"""Keeps the failures of all that the agent runs. The agent publishes them in its report, and the verdict makes findings."""
 
 import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from pgctl.model.quotes import Quote, Subject
+from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
@@ -15,7 +15,7 @@ _LASTING_TIMES = 3
 
 
 class _Entry(NamedTuple):
-    quote: Quote
+    error: ErrorMessage
     began_at: float
     ends_at: float
     is_published: bool
@@ -47,13 +47,13 @@ class Failures:
         wall = self._clock.wall()
         known = self._entries.get((subject, work))
         if known is None or known.ends_at <= now:
-            known = _Entry(Quote(subject, work=work, first=wall, times=0), now, now, False)
-        times = known.quote.times + 1
-        quote = known.quote._replace(
+            known = _Entry(ErrorMessage(subject, work=work, first=wall, times=0), now, now, False)
+        times = known.error.times + 1
+        repeated = known.error._replace(
             message=self.clean(str(error)), hint=self.clean(error.hint), last=wall, times=times, covered_by=covered_by
         )
         has_lasted = times >= _LASTING_TIMES and now - known.began_at >= tolerated
-        self._entries[subject, work] = _Entry(quote, known.began_at, now + stands_for, has_lasted or not tolerated)
+        self._entries[subject, work] = _Entry(repeated, known.began_at, now + stands_for, has_lasted or not tolerated)
 
     def clear(self, subject: Subject, work: str | None = None) -> None:
         """Ends the failure of that work, or by default of all work of that kind."""
@@ -61,10 +61,10 @@ class Failures:
             if key[0] == subject and work in (None, key[1]):
                 self._entries.pop(key, None)
 
-    def standing(self) -> tuple[Quote, ...]:
+    def standing(self) -> tuple[ErrorMessage, ...]:
         """Returns the failures to publish."""
         entries = list(self._entries.values())
-        return tuple(entry.quote for entry in entries if entry.is_published and self._clock.now() < entry.ends_at)
+        return tuple(entry.error for entry in entries if entry.is_published and self._clock.now() < entry.ends_at)
 
     def clean(self, text: str) -> str:
         """Returns the text as it may be published."""

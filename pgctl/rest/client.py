@@ -17,8 +17,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses, api_answers, identity, inspection
+from pgctl.model import addresses, api_answers, identity
 from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.documents import member_report
 from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
@@ -210,15 +211,15 @@ class MemberClient:
         """
         deadline = self._clock.now() + longest
         answers: dict[str, PeerStatus] = {}
-        left: dict[str, int] = {}
+        left: dict[str, int | None] = {}
         awaited = {str(member.name): member for member in members}
         while awaited and (not answers or self._clock.now() < deadline):
             for answer in self.status(list(awaited.values()), budget=budget, path=schema.with_trials(budget * 2 / 3)):
                 answers[answer.name] = answer
-                findings = inspection.of(answer)
-                if not findings.trials_under_way or findings.trials_left == left.get(answer.name):
+                report = answer.report
+                if not report.trials_under_way or report.trials_left == left.get(answer.name):
                     del awaited[answer.name]
-                left[answer.name] = findings.trials_left
+                left[answer.name] = report.trials_left
         return tuple(answers.values())
 
     def listens(self, conn_url: str, patience: Seconds) -> bool:
@@ -342,7 +343,7 @@ def _identified(answer: CallResult) -> CallResult:
     if answer.response is None or _denied(answer.response):
         return answer
     document = answer.document
-    mismatch = identity.mismatch(call.name, call.cluster, document)
+    mismatch = identity.mismatch(call.name, call.cluster, member_report.read_identity(document))
     if mismatch is None:
         return answer
     if not document:
@@ -389,7 +390,7 @@ def _status(answer: CallResult) -> PeerStatus:
         failed = PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
         return replace(failed, access_problem=answer.access_problem, other_agent=answer.other_agent)
     status = schema.read_status(name, answer.response.text, answer.response.headers.get("date", ""))
-    if status.body or answer.response.status < 400:
+    if status.answered or answer.response.status < 400:
         return status
     refused = answer.response.status in (401, 403)
     why = f": {answer.response.text[:100]}" if refused and answer.response.text.isprintable() else ""

@@ -3,17 +3,17 @@
 A member's status is read leniently, because it may run Patroni 4.1.
 """
 
-from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlsplit, urlunsplit
 
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.documents import tags
-from pgctl.model.lsn import Lsn
+from pgctl.model.documents import member_report, tags
+from pgctl.model.history import History
 from pgctl.model.member import State
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import Sender, WalPositions
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
+from pgctl.model.server import UNKNOWN_END, WalSender
 from pgctl.model.values import json_values
 
 COMPATIBLE_VERSION: Final = "4.1.0"
@@ -87,58 +87,58 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
     body = json_values.mapping(json_values.load(text))
     if body is None:
         return PeerStatus(name, False, problem="the answer is not a JSON object")
-    patroni, own = (json_values.fields(body.get(key)) for key in ("patroni", "pgctl"))
-    peer = f"Patroni {patroni['version']}" if patroni.get("version") else ""
-    role = json_values.text(body.get("role")) or ""
-    wal = json_values.mapping(body.get("wal")) or json_values.mapping(body.get("xlog"))
-    problem, state, wal_end = _fault(wal), json_values.text(body.get("state")) or "", _wal_end(own)
-    if "pgctl" not in body and wal is None and state == State.STARTING:
-        wal_end = UNKNOWN_END
-    places = wal or {}
-    written, received, replayed = (
-        json_values.position(places.get(key)) for key in ("location", "received_location", "replayed_location")
-    )
+    return status_of(name, member_report.read(body), date)
+
+
+def status_of(name: str, report: MemberReport, date: str = "") -> PeerStatus:
+    """Returns a member's answer, with what the election derives from its report."""
+    is_patroni = not report.is_from_pgctl
+    patroni = f"Patroni {report.patroni_version}" if report.patroni_version else ""
+    role = "primary" if report.role == "master" else report.role or ""
+    problem = _why_incomparable(report.wal)
+    wal_end = UNKNOWN_END if is_patroni and report.wal is None and report.state == State.STARTING else report.wal_end
+    wal = report.wal or WalPositions()
     return PeerStatus(
         name,
         reachable=problem is None,
-        role="primary" if role == "master" else role,
-        state=state,
-        primary=bool(written) or role in ("primary", "master"),
-        lsn=max(filter(None, (written, received, replayed)), default=None),
-        received=received,
-        replayed=replayed,
-        replay_held=json_values.flag(places.get("paused")) or json_values.flag(own.get("replay_delayed")),
-        checkpointer_busy=json_values.flag(own.get("checkpointer_busy")),
-        replay_hangs=json_values.flag(own.get("replay_hangs")),
-        timeline=json_values.timeline(body.get("timeline")) or (wal_end.timeline if wal_end else None) or None,
+        role=role,
+        state=report.state or "",
+        primary=bool(wal.location) or role == "primary",
+        lsn=max(filter(None, (wal.location, wal.received_location, wal.replayed_location)), default=None),
+        received=wal.received_location,
+        replayed=wal.replayed_location,
+        replay_held=bool(wal.paused or report.replay_delayed),
+        checkpointer_busy=bool(report.checkpointer_busy),
+        replay_hangs=bool(report.replay_hangs),
+        timeline=report.timeline or (wal_end.timeline if wal_end else None) or None,
         wal_end=wal_end,
-        tags=tags.read(json_values.fields(body.get("tags"))),
-        watchdog_failed=json_values.flag(body.get("watchdog_failed")),
-        withdrawn=json_values.text(own.get("withdrawn")) or "",
-        unready_slots=json_values.texts(own.get("unready_slots")),
-        hazard=json_values.text(own.get("hazard")) or "",
-        probe_failure=json_values.text(json_values.fields(own.get("probe")).get("failure")) or "",
-        dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
-        senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,
-        holdups=json_values.texts(own.get("holdups")),
+        tags=tags.read(report.tags or {}),
+        watchdog_failed=bool(report.watchdog_failed),
+        withdrawn=report.withdrawn or "",
+        unready_slots=report.unready_slots or (),
+        hazard=report.hazard or "",
+        probe_failure=report.probe.failure if report.probe else "",
+        dcs_unseen_for=_seconds_since(report.dcs_last_seen, date),
+        senders=None if report.senders is None else tuple(map(_wal_sender, report.senders)),
+        holdups=report.holdups or (),
         # Patroni asks its server for each answer, and one that has begun to stream has no further WAL of its own.
-        final=json_values.flag(own.get("final_lsn")) if "pgctl" in body else bool(received),
-        detached=json_values.flag(own["detached"]) if "detached" in own else None,
-        next_record_end=json_values.position(own.get("next_record_end")),
-        last_promotion=cluster_documents.read_promotion(own),
-        unbound=json_values.flag(own.get("unbound")),
-        may_lead_in=json_values.seconds(own.get("may_lead_in_s")) or 0.0,
-        up_to_date="pgctl" not in body or any(map(json_values.flag, (body.get("cluster_unlocked"), own.get("current_lsn")))),
-        failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
-        live="pgctl" not in body,
-        patroni="pgctl" not in body,
-        identifier=json_values.text(body.get("database_system_identifier")) or "",
-        restored_to=(json_values.text(own.get("restored_to")) or "") if body.get("state") == State.RESTORED else "",
-        version=json_values.integer(body.get("server_version")) or 0,
-        software=f"pgctl {own.get('version')} ({peer})" if own else peer,
+        final=bool(wal.received_location if is_patroni else report.final_lsn),
+        detached=report.detached,
+        next_record_end=report.next_record_end,
+        last_promotion=report.last_promotion or History(),
+        unbound=bool(report.unbound),
+        may_lead_in=report.may_lead_in_s or 0.0,
+        up_to_date=is_patroni or bool(report.cluster_unlocked or report.current_lsn),
+        failsafe=bool(report.failsafe_mode_is_active),
+        live=is_patroni,
+        patroni=is_patroni,
+        identifier=report.database_system_identifier or "",
+        restored_to=(report.restored_to or "") if report.state == State.RESTORED else "",
+        version=report.server_version or 0,
+        software=f"pgctl {report.pgctl_version} ({patroni})" if report.pgctl_version else patroni,
         date=date,
         problem=problem or "",
-        body=body,
+        report=report,
     )
 
 
@@ -150,32 +150,12 @@ def _seconds_since(seen: int | None, date: str) -> float:
         return 0.0
 
 
-def write_senders(senders: Iterable[WalSender] | None) -> dict[str, object]:
-    """The field by which others judge a server's standbys as it does itself."""
-    rows = ({"name": each.application_name, "state": each.state, "flush_lsn": each.flush_lsn} for each in senders or ())
-    return {} if senders is None else {"senders": list(rows)}
+def _wal_sender(sender: Sender) -> WalSender:
+    return WalSender("", sender.name, None, sender.state, "", 0, flush_lsn=sender.flush_lsn)
 
 
-def _sender(row: Mapping[str, object]) -> WalSender:
-    name, state = (json_values.text(row.get(key)) or "" for key in ("name", "state"))
-    return WalSender("", name, None, state, "", 0, flush_lsn=json_values.position(row.get("flush_lsn")))
-
-
-def write_wal_end(end: WalEnd | None) -> dict[str, object]:
-    """The fields that a member adds to its status while its server recovers, for the other candidates."""
-    return {} if end is None else {"wal_end": {"timeline": end.timeline, "location": end.lsn}}
-
-
-def _wal_end(own: Mapping[str, object]) -> WalEnd | None:
-    found = json_values.mapping(own.get("wal_end"))
-    if found is None:
-        return None
-    return WalEnd(json_values.timeline(found.get("timeline")) or 0, Lsn(json_values.position(found.get("location")) or 0))
-
-
-def _fault(wal: Mapping[str, object] | None) -> str | None:
-    """Why these positions cannot be compared in a race. A null is not zero: it may hide the most advanced member."""
+def _why_incomparable(wal: WalPositions | None) -> str | None:
+    """Returns why these positions cannot be compared in a race."""
     if wal is None:
         return "its server does not answer"
-    hidden = next((key for key, value in wal.items() if key.endswith("_location") and value is None), None)
-    return f"{hidden} is not known" if hidden else None
+    return f"{wal.hidden} is not known" if wal.hidden else None

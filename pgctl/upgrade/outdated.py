@@ -3,9 +3,7 @@
 from typing import NamedTuple
 
 import pgctl
-from pgctl.model import inspection
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 
 
 class AgentRelease(NamedTuple):
@@ -33,5 +31,4 @@ class AgentRelease(NamedTuple):
 
 def agent(answer: PeerStatus) -> AgentRelease:
     """It is empty for Patroni, and for an agent that did not answer."""
-    running = json_values.text(json_values.fields(answer.body.get("pgctl")).get("version"))
-    return AgentRelease(running or "", inspection.of(answer).installed)
+    return AgentRelease(answer.report.pgctl_version or "", answer.report.installed or "")

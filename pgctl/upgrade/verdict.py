@@ -2,31 +2,32 @@
 
 from collections.abc import Iterator, Sequence
 
-from pgctl.model import inspection, upgrade_status
+from pgctl.model import upgrade_status
 from pgctl.primitives.units import show_list
 from pgctl.setup.proxy import behaviours
 from pgctl.upgrade import outdated
 from pgctl.verdict.checks import Check, Extension
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 
-def _agents(reading: Reading) -> Iterator[Fact]:
+def _agents(reading: Reading) -> Iterator[Finding]:
     names_by_release: dict[outdated.AgentRelease, list[str]] = {}
     for answer in reading.answers:
         if (release := outdated.agent(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
         upgrade = reading.command("upgrade")
-        yield Fact(
+        yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",
             upgrade if release.installed else f"install this release on every host, and then run `{upgrade}`",
         )
 
 
-def _servers(reading: Reading) -> Iterator[Fact]:
-    if names := sorted(answer.name for answer in reading.answers if inspection.of(answer).new_binaries):
-        yield Fact(
+def _servers(reading: Reading) -> Iterator[Finding]:
+    if names := sorted(answer.name for answer in reading.answers if answer.report.new_binaries):
+        yield Finding(
             f"{_still_running('server', names)} binaries that an update has replaced",
             "its program is no longer on the disk",
             reading.command("upgrade"),
@@ -43,8 +44,8 @@ def _still_running(program: str, names: Sequence[str]) -> str:
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if reading.cluster is not None and (note := upgrade_status.note(reading.cluster)) is not None:
         yield "Upgrade", note
-    for fact in (*_agents(reading), *_servers(reading)):
-        yield "Update", f"{fact.problem}: {fact.remedy}"
+    for finding in (*_agents(reading), *_servers(reading)):
+        yield "Update", f"{finding.problem}: {finding.remedy}"
     if reading.cluster is not None and behaviours.pending(reading.cluster.settings):
         yield "Update", f"changes to the proxies wait for your consent: {reading.command('upgrade')}"
 

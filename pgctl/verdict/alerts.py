@@ -24,8 +24,9 @@ from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Backoff
 from pgctl.verdict import judge
+from pgctl.verdict.finding import Severity
 from pgctl.verdict.judge import Level, Verdict
-from pgctl.verdict.reading import Reading, Severity, own_fields
+from pgctl.verdict.reading import Reading
 
 WORSE_FOR = 20.0
 """A trouble is reported once it has lasted this many seconds. A switchover or a restart is over sooner."""
@@ -131,7 +132,7 @@ def relied_on(state: Alerting) -> str | None:
 
 def confirms_calm(state: Alerting, answer: PeerStatus) -> bool:
     """Returns whether the member that this one relies on still sends the alerts, and has found nothing new."""
-    published = json_values.fields(own_fields(answer).get("alerts"))
+    published = answer.report.alerts or {}
     return json_values.flag(published.get("calm")) and _from_mapping(published).record == state.record
 
 
@@ -187,7 +188,7 @@ def _states_of_others(reading: Reading, me: str) -> dict[str, Alerting]:
     """Returns the state of each other member that has answered. One that sends no alerts, such as Patroni, is left out."""
     states = {}
     for answer in reading.answers:
-        published = json_values.mapping(own_fields(answer).get("alerts"))
+        published = answer.report.alerts
         if published is not None and answer.name != me:
             states[answer.name] = _from_mapping(published)
     return states

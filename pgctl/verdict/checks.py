@@ -1,6 +1,6 @@
 """The table of the checks of a cluster, most urgent first. `pgctl doctor` adds those of the host that it runs on.
 
-A check is a function from a reading to facts. Its row adds the severity, the risk, and an id that programs rely on.
+A check is a function from a reading to findings. Its row adds the severity, the risk, and an id that programs rely on.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
-from pgctl.model.quotes import Subject
+from pgctl.model.error_messages import Subject
 from pgctl.model.trials import Trial
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
@@ -28,35 +28,8 @@ from pgctl.verdict import (
     soundness,
     trials,
 )
-from pgctl.verdict.reading import Fact, Reading, Severity
-
-
-class Finding(NamedTuple):
-    """A fact with its check. The fields are those of JSON and YAML."""
-
-    check: str
-    severity: Severity
-    member: str
-    problem: str
-    evidence: str
-    risk: str
-    remedy: str
-    cause: str = ""
-
-    @property
-    def cause_lines(self) -> list[str]:
-        return self.cause.split("\n") if self.cause else []
-
-    @property
-    def one_line(self) -> str:
-        """The line that `list --check` shows: the problem and, if PostgreSQL has said why, that and what to do."""
-        said = "; ".join(line.strip() for line in self.cause_lines)
-        return f"{self.problem} ({said}): {self.remedy}" if said else self.problem
-
-    @property
-    def summary(self) -> tuple[str, ...]:
-        """The lines that `status` and an alert show: the problem, what PostgreSQL has said, and what to do."""
-        return f"{self.severity}: {self.problem}", *(f"  {line}" for line in self.cause_lines), f"  do: {self.remedy}"
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 
 class Impact(StrEnum):
@@ -71,7 +44,7 @@ class Check(NamedTuple):
     id: str
     severity: Severity
     risk: str
-    find: Callable[[Reading], Iterable[Fact]]
+    find: Callable[[Reading], Iterable[Finding]]
     impact: Impact = Impact.ADVICE
     after: str | None = None
     """For a check of another table: the id of the check in `CHECKS` that it follows. By default it comes last."""
@@ -90,12 +63,12 @@ class Extension(NamedTuple):
     """Gives (name, meaning, value) for `/metrics`."""
 
 
-def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+def stored(find: Callable[[Cluster, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if the DCS has answered."""
     return lambda reading: find(reading.current(reading.cluster), reading) if reading.cluster else ()
 
 
-def _store(reading: Reading) -> Iterator[Fact]:
+def _store(reading: Reading) -> Iterator[Finding]:
     if error := reading.store_error:
         known = reading.host.certificates if reading.host else ()
         own_etcd = reading.own_etcd or any(
@@ -104,18 +77,18 @@ def _store(reading: Reading) -> Iterator[Fact]:
         remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
         if own_etcd and certificates.NOT_YET_VALID in (error.detail or ""):
             remedy = f"set the clock of this host if it is behind. {certificates.BEGIN_AGAIN}"
-        yield Fact(error.message, error.detail or "no answer in time", remedy)
+        yield Finding(error.message, error.detail or "no answer in time", remedy)
 
 
-def _failsafe(reading: Reading) -> Iterator[Fact]:
+def _failsafe(reading: Reading) -> Iterator[Finding]:
     if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe]):
         remedy = "do not restart any server, agent or host until the DCS is back"
-        yield Fact(
+        yield Finding(
             "the primary continues in failsafe mode, and needs every member", f"reported by {', '.join(names)}", remedy
         )
 
 
-def _etcd_members(reading: Reading) -> Iterator[Fact]:
+def _etcd_members(reading: Reading) -> Iterator[Finding]:
     for vote in reading.votes:
         if vote.problem:
             gone = reading.command("forget", vote.name)
@@ -123,23 +96,23 @@ def _etcd_members(reading: Reading) -> Iterator[Fact]:
                 f"on the host of {vote.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk is full. "
                 f"If the host is permanently lost, run `{gone}`"
             )
-            yield Fact(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
+            yield Finding(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
 
 
-def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
+def _etcd_quorum(reading: Reading) -> Iterator[Finding]:
     """Checks that etcd can keep a quorum. Another check warns of a cluster with only one member."""
     have = {vote.name for vote in reading.votes}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
     print_line = "run `pgctl token new` here, and the line that it prints on"
     if len(have) == 1 and others:
-        yield Fact("etcd has only one member", f"etcd does not run on {', '.join(others)}", f"{print_line} each of them")
+        yield Finding("etcd has only one member", f"etcd does not run on {', '.join(others)}", f"{print_line} each of them")
     if len(have) == 2:
         evidence = "a quorum is more than half of the members, so both have to answer"
         where = others[0] if others else "a third host. A small one is enough, if you add --witness"
-        yield Fact("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
+        yield Finding("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
 
 
-def _etcd_size(reading: Reading) -> Iterator[Fact]:
+def _etcd_size(reading: Reading) -> Iterator[Finding]:
     if largest(reading.votes) > _MUCH_ETCD:
         evidence = (
             f"its database has {show_bytes(largest(reading.votes))}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
@@ -148,7 +121,7 @@ def _etcd_size(reading: Reading) -> Iterator[Fact]:
             "run `etcdctl defrag` on one host after another. "
             "Take the values for --endpoints, --cacert, --cert and --key from /etc/pgctl/etcd.conf"
         )
-        yield Fact("etcd is nearly full", evidence, remedy)
+        yield Finding("etcd is nearly full", evidence, remedy)
 
 
 _START_ETCD = (
@@ -249,25 +222,24 @@ def merged(added: Iterable[Check]) -> list[Check]:
     return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(places)))
 
 
-def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
-    """Combines a fact with its check. The fact's own severity takes precedence."""
-    return Finding(check, fact.severity or severity, fact.member, fact.problem, fact.evidence, risk, fact.remedy, fact.cause)
-
-
 def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:
     """Runs the checks, and leaves out what only follows from another finding.
 
     Errors come first, and otherwise the order is that of the table.
     """
-    facts = [(check, fact) for check in checks for fact in check.find(reading)]
-    present = {(check.id, member) for check, fact in facts for member in (fact.member, "")}
-    causes: list[tuple[Check, Fact]] = []
-    for check, fact in facts:
-        earlier = (other for other_check, other in causes if other_check is not check and other.member in ("", fact.member))
-        is_said = fact.quoted and any(fact.quoted in other.cause or fact.quoted in other.problem for other in earlier)
-        if present.isdisjoint(fact.follows) and not is_said:
-            causes.append((check, fact))
-    findings = ((check.impact, finding(fact, check.id, check.severity, check.risk)) for check, fact in causes)
+    yielded = [(check, finding) for check in checks for finding in check.find(reading)]
+    present = {(check.id, member) for check, finding in yielded for member in (finding.member, "")}
+    causes: list[tuple[Check, Finding]] = []
+    for check, finding in yielded:
+        earlier = (
+            other for other_check, other in causes if other_check is not check and other.member in ("", finding.member)
+        )
+        is_said = finding.quoted and any(
+            finding.quoted in other.cause or finding.quoted in other.problem for other in earlier
+        )
+        if present.isdisjoint(finding.follows) and not is_said:
+            causes.append((check, finding))
+    findings = ((check.impact, finding.of_check(check.id, check.severity, check.risk)) for check, finding in causes)
     return sorted(findings, key=lambda pair: pair[1].severity is not Severity.ERROR)
 
 

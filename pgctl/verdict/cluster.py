@@ -5,83 +5,80 @@ from collections.abc import Iterator, Mapping, Sequence
 from pgctl.model import (
     agent_advice,
     election,
+    error_messages,
     forecast,
     health,
-    inspection,
-    quotes,
     restarts,
     settings,
-    trials,
     upgrade_status,
 )
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
+from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, Role, State, slot_name
+from pgctl.model.observations import JobProgress
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.quotes import Quote, Subject
 from pgctl.model.trials import Trial
-from pgctl.model.values import json_values
 from pgctl.model.values import pair as pair_setting
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import failures
-from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import MUCH_WAL, Reading
 
 STALLED_AFTER = 60.0
 """Seconds without progress after which long work is an error."""
 _IDLE_SHOWN_FROM = 10.0
 
 
-def alarms(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def alarms(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     for alarm in cluster.alarms:
-        yield Fact(alarm.problem, "the DCS has raised an alarm", alarm.remedy)
+        yield Finding(alarm.problem, "the DCS has raised an alarm", alarm.remedy)
 
 
-def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def leader(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""
     for problem in _problems(cluster, reading).get(name, ()):
-        fact = _of_member(cluster, reading, name, problem) if name else _of_vacancy(cluster, reading, problem)
-        yield fact._replace(severity=None, follows=(("pair-waits", ""),))
+        finding = _of_member(cluster, reading, name, problem) if name else _of_vacancy(cluster, reading, problem)
+        yield finding._replace(severity=None, follows=(("pair-waits", ""),))
 
 
-def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Fact:
-    """Returns the fact that there is no leader, with the failures of the members whose servers run."""
+def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Finding:
+    """Returns the finding that there is no leader, with the failures of the members whose servers run."""
     failed = [
-        quote._replace(message=f"{member.name}: {quote.message}")
+        error._replace(message=f"{member.name}: {error.message}")
         for member in cluster.members
-        if member.state == State.RUNNING and (quote := _failure(cluster, reading, member.name))
+        if member.state == State.RUNNING and (error := _failure(cluster, reading, member.name))
     ]
-    remedy = next((quote.hint for quote in failed if quote.hint), None) or _without_leader(cluster, reading)
-    return Fact(problem, _seen(cluster, reading, ""), remedy, cause=quotes.show(failed, reading.now))
+    remedy = next((error.hint for error in failed if error.hint), None) or _without_leader(cluster, reading)
+    return Finding(problem, _seen(cluster, reading, ""), remedy, cause=error_messages.show(failed, reading.now))
 
 
-def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> Fact:
+def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> Finding:
     """Returns a member's problem with its cause. While a job is at work on it, that is an error only if the job stalls."""
-    fact = Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
-    job = json_values.fields(own_fields(reading.by_name[name]).get("job")) if name in reading.by_name else {}
-    running_for = json_values.seconds(job.get("for_s")) or 0.0
-    is_retry = running_for < STALLED_AFTER and _failure(cluster, reading, name) is not None
-    progress = json_values.text(job.get("progress"))
-    if not progress or is_retry or _is_in_service(cluster.member(name)):
-        return fact._replace(cause=_cause(cluster, reading, name))
-    idle = json_values.seconds(job.get("idle_s")) or 0.0
-    cause = f"{job.get('name')}, for {show_duration(running_for)}: {quoting.clean(progress)}"
+    finding = Finding(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
+    job = (reading.by_name[name].report.job if name in reading.by_name else None) or JobProgress()
+    is_retry = job.for_s < STALLED_AFTER and _failure(cluster, reading, name) is not None
+    if not job.progress or is_retry or _is_in_service(cluster.member(name)):
+        return finding._replace(cause=_cause(cluster, reading, name))
+    idle = job.idle_s
+    cause = f"{job.name}, for {show_duration(job.for_s)}: {quoting.clean(job.progress)}"
     if idle >= _IDLE_SHOWN_FROM:
         cause += f"; no progress for {show_duration(idle)}"
     if idle < STALLED_AFTER:
-        return fact._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
+        return finding._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
     remedy = f"check the disks and the network of {name} and of its source, and read {agent_advice.log(cluster, name)}"
-    return fact._replace(problem=f"{problem}, and has stalled", cause=cause, remedy=remedy)
+    return finding._replace(problem=f"{problem}, and has stalled", cause=cause, remedy=remedy)
 
 
 def _is_in_service(member: Member | None) -> bool:
     return health.is_streaming(member) or health.is_leading(member)
 
 
-def _failure(cluster: Cluster, reading: Reading, name: str) -> Quote | None:
+def _failure(cluster: Cluster, reading: Reading, name: str) -> ErrorMessage | None:
     """Returns the failure of the job or of the agent that keeps a member out of service."""
     member = cluster.member(name)
     jobs = reading.failures(name, Subject.JOB) or failures.of_pre_promote(reading, name)
@@ -101,7 +98,7 @@ def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]
 
     def shortened(member: Member) -> Member:
         failed = (_failure(cluster, reading, member.name), *reading.failures(member.name, Subject.FILES))
-        quoted = {quote.message for quote in failed if quote}
+        quoted = {error.message for error in failed if error}
         return member._replace(problems=tuple(each for each in member.problems if _message(each) not in quoted))
 
     members = tuple(shortened(member) if member.problems else member for member in cluster.members)
@@ -111,21 +108,23 @@ def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
     member = cluster.member(name)
-    answer = reading.by_name.get(name)
-    if answer is not None and answer.other_agent:
+    answer = reading.by_name.get(name) or PeerStatus(name, False)
+    if answer.other_agent:
         return answer.problem
-    logged = quotes.of_last_attempt(quotes.of(answer, Subject.SERVER, Subject.CRASH))
+    logged = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
     if (failure := _failure(cluster, reading, name)) is not None:
         # The log has the same message without the agent's explanation, so it says more only by a detail or a hint.
-        is_logged = any(quote.message.partition(": ")[2] in failure.message for quote in logged)
-        says_more = len(logged) > 1 or any(quote.detail or quote.hint for quote in logged)
-        return quotes.show(logged if is_logged and says_more else [failure], reading.now)
+        is_logged = any(error.message.partition(": ")[2] in failure.message for error in logged)
+        says_more = len(logged) > 1 or any(error.detail or error.hint for error in logged)
+        return error_messages.show(logged if is_logged and says_more else [failure], reading.now)
     if member is None or _is_in_service(member):
         return ""
     tried = (
-        each for each in trials.of(answer) or () if (each.trial, each.target) == (Trial.REPLICATION, cluster.leader_name)
+        each
+        for each in answer.report.failed_trials or ()
+        if (each.trial, each.target) == (Trial.REPLICATION, cluster.leader_name)
     )
-    return quotes.show(logged, reading.now) or next((each.message for each in tried), "")
+    return error_messages.show(logged, reading.now) or next((each.message for each in tried), "")
 
 
 def _without_leader(cluster: Cluster, reading: Reading) -> str:
@@ -165,14 +164,14 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         if name in reading.by_name and reading.by_name[name].other_agent:
             forget = reading.command("forget", name)
             return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
-        if name in reading.by_name and reading.by_name[name].body:
+        if name in reading.by_name and reading.by_name[name].answered:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
     is_waiting = member.state == State.RUNNING and not health.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"
-    if is_waiting and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
+    if is_waiting and name in reading.by_name and reading.by_name[name].report.new_binaries:
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if _cause(cluster, reading, name):
         return failures.KEEPS_TRYING.format(member=name)
@@ -191,7 +190,7 @@ def _serves(status: PeerStatus) -> bool:
 _SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"
 
 
-def standbys(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the other members' problems, as `list --check` does."""
     has_upstream = reading.listening or any(_serves(each) and not each.probe_failure for each in reading.statuses.values())
     of_leader = (("leader", ""), *((check, reading.last_leader) for check in ("agent", "probe")))
@@ -209,7 +208,7 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
         return "no member holds the leader key in the DCS"
     answer = reading.by_name.get(name)
     gone = "its agent has not reported to the DCS for longer than the ttl" + _kept_slot(cluster, name)
-    if answer is None or not answer.body:
+    if answer is None or not answer.answered:
         unheard = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
         return gone if name in health.silent(cluster) else unheard
     says = f"its agent reports the role {answer.role or 'unknown'} and the state {answer.state or 'unknown'}"
@@ -222,14 +221,14 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
     return f" (its slot is kept for {show_duration(cluster.settings.member_slots_ttl)} after that)"
 
 
-def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Checks that a standby could take over if the leader failed now."""
     outcome = reading.outcome(cluster)
     if cluster.leader_name is None or outcome.candidates:
         return
     alone = len(cluster.members) < 2 and not health.silent(cluster)
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(outcome.blockers.items()) if blocker)
-    yield Fact(
+    yield Finding(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
         agent_advice.start(cluster) if alone else reading.command("explain", "-v"),
@@ -238,30 +237,30 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     )
 
 
-def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
     reported = health.problems_by_member(cluster).keys()
     for name, blocker in sorted(reading.outcome(cluster).blockers.items()) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
-        if name in reported or not reading.statuses[name].body:
+        if name in reported or not reading.statuses[name].answered:
             continue
-        yield Fact(
+        yield Finding(
             f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.command("explain", name), name
         )
 
 
-def paused(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.settings.pause:
         last = next((event for event in reversed(cluster.journal.events) if event.what == "pause"), None)
         since = (
             f"since {last.at}{f', by {last.by}' if last.by else ''}" if last else "the event history does not say since when"
         )
-        yield Fact("the cluster is in maintenance mode", since, reading.command("resume"))
+        yield Finding("the cluster is in maintenance mode", since, reading.command("resume"))
 
 
-def slots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports slots that retain more WAL than the leader would keep for itself."""
     of_member = {slot_name(member.name): member.name for member in cluster.members}
     for name, position in sorted(cluster.status.slots.items()):
@@ -291,11 +290,11 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         else:
             owner = "another program"
             remedy = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
-        yield Fact(f"the slot {name} holds {show_bytes(held)} of WAL", f"it belongs to {owner}", remedy)
+        yield Finding(f"the slot {name} holds {show_bytes(held)} of WAL", f"it belongs to {owner}", remedy)
 
 
-def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
-    """Reports all pending restarts as one fact, because one command restarts the members in the right order."""
+def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports all pending restarts as one finding, because one command restarts the members in the right order."""
     waiting: dict[str, list[str]] = {}
     for member in cluster.members:
         if member.pending_restart:
@@ -304,19 +303,19 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     if waiting:
         evidence = "; ".join(f"{changes} (on {', '.join(names)})" for changes, names in waiting.items())
         remedy = restarts.blocker(cluster) or reading.command("restart", "--pending")
-        yield Fact("changed parameters wait for a restart", evidence, remedy)
+        yield Finding("changed parameters wait for a restart", evidence, remedy)
 
 
-def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     for fault in settings.errors(settings.plain_numbers(cluster.config or {})):
-        yield Fact(
+        yield Finding(
             fault, "it is in the cluster's settings, which `pgctl show-config` prints", reading.command("edit-config")
         )
 
 
-def open_apis(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def open_apis(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the members' own warnings. Currently their only warning is about an API without access control."""
     for member in cluster.members:
         for warning in member.warnings:
             remedy = f"change that in its configuration file, and then run `{reading.command('reload', member.name)}`"
-            yield Fact(f"{member.name}: {warning}", "its agent reports this", remedy, member.name)
+            yield Finding(f"{member.name}: {warning}", "its agent reports this", remedy, member.name)

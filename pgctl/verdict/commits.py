@@ -4,22 +4,21 @@ from collections.abc import Iterator
 
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
-from pgctl.verdict.reading import Fact, Reading, own_fields
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 
 def standbys_needed(cluster: Cluster | None, primary: PeerStatus) -> int:
     """Returns how many standbys must confirm a commit. The DCS stands in for Patroni and for an earlier agent."""
-    published = json_values.integer(own_fields(primary).get("standbys_needed"))
-    if published is not None or cluster is None or not cluster.settings.synchronous or not primary.body:
+    published = primary.report.standbys_needed
+    if published is not None or cluster is None or not cluster.settings.synchronous or not primary.answered:
         return published or 0
     return int(bool(cluster.sync.standbys) or cluster.settings.synchronous_mode_strict)
 
 
-def confirming(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")) -> list[object]:
+def confirming(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")) -> list[str]:
     """Returns the names of the receivers that have one of these states in pg_stat_replication."""
-    senders = json_values.rows(primary.body.get("replication"))
-    return [sender.get("application_name") for sender in senders if sender.get("sync_state") in states]
+    return [row.application_name for row in primary.report.replication or () if row.sync_state in states]
 
 
 def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
@@ -40,7 +39,7 @@ def would_wait_without(cluster: Cluster, primary: PeerStatus, *gone: str) -> boo
     return not cluster.settings.synchronous and len(left) < min(len(listed), standbys_needed(cluster, primary))
 
 
-def waiting(reading: Reading) -> Iterator[Fact]:
+def waiting(reading: Reading) -> Iterator[Finding]:
     """Reports commits that wait although synchronous mode is off, so that no agent will release them."""
     cluster = reading.cluster
     primary = reading.by_name.get(reading.last_leader)
@@ -48,4 +47,4 @@ def waiting(reading: Reading) -> Iterator[Fact]:
         shown = reading.command("query", "-m", primary.name, "-c", "SHOW synchronous_standby_names")
         managed = reading.command("edit-config", "-s", "synchronous_mode=on")
         remedy = f"start the standbys that `{shown}` lists, or remove that parameter. Or let pgctl manage it: `{managed}`"
-        yield Fact(problem, "synchronous_standby_names is set, and synchronous_mode is off", remedy, primary.name)
+        yield Finding(problem, "synchronous_standby_names is set, and synchronous_mode is off", remedy, primary.name)

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import quotes
+from pgctl.model import error_messages
+from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.member import State
-from pgctl.model.quotes import Quote, Subject
-from pgctl.verdict.reading import Fact, Reading
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 RECENT = 3600.0
 """Seconds for which the failure of work that is not repeated counts in full."""
@@ -22,31 +23,33 @@ _PROBLEMS = {
 }
 
 
-def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Fact]:
+def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Finding]:
     """Reports the failures of one kind of work: all, or by whether they are `recent`."""
     for answer in reading.answers:
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
             continue  # the finding about its server quotes the cause
-        for quote in reading.failures(answer.name, subject):
-            if subject is Subject.TASK and quote.work in quotes.OPTIONAL_TASKS:
+        for error in reading.failures(answer.name, subject):
+            if subject is Subject.TASK and error.work in error_messages.OPTIONAL_TASKS:
                 continue  # an earlier release reports this also if the work is only postponed
-            if quote.work and recent in (None, reading.now.timestamp() - quote.last < RECENT):
-                problem = _PROBLEMS[subject].format(work=quote.work, member=answer.name)
-                fact = Fact(problem, "its agent reports this", _fix(reading, answer.name, quote), answer.name)
-                follows = tuple((check, "") for check in quote.covered_by)
-                yield fact._replace(cause=quotes.show([quote], reading.now), follows=follows, quoted=quote.message)
+            if error.work and recent in (None, reading.now.timestamp() - error.last < RECENT):
+                problem = _PROBLEMS[subject].format(work=error.work, member=answer.name)
+                finding = Finding(problem, "its agent reports this", _fix(reading, answer.name, error), answer.name)
+                follows = tuple((check, "") for check in error.covered_by)
+                yield finding._replace(
+                    cause=error_messages.show([error], reading.now), follows=follows, quoted=error.message
+                )
 
 
-def _fix(reading: Reading, member: str, quote: Quote) -> str:
-    if quote.subject not in quotes.NOT_REPEATED:
-        return quote.hint or KEEPS_TRYING.format(member=member)
-    fix = quote.hint or "Fix the cause that the message names."
+def _fix(reading: Reading, member: str, error: ErrorMessage) -> str:
+    if error.subject not in error_messages.NOT_REPEATED:
+        return error.hint or KEEPS_TRYING.format(member=member)
+    fix = error.hint or "Fix the cause that the message names."
     return f"{fix} The finding ends with the next success, or with `{reading.command('reload', member)}`"
 
 
-def of_pre_promote(reading: Reading, member: str) -> list[Quote]:
+def of_pre_promote(reading: Reading, member: str) -> list[ErrorMessage]:
     """Returns the failure of that script, which outlasts that of the promotion."""
-    return [quote for quote in reading.failures(member, Subject.SCRIPT) if quote.work == "pre_promote"]
+    return [error for error in reading.failures(member, Subject.SCRIPT) if error.work == "pre_promote"]
 
 
 def of_promotion(reading: Reading, member: str) -> str | None:

@@ -2,7 +2,7 @@
 
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading
 
 EVERY, AGAIN = 60.0, 15.0
 """Seconds between two heartbeats, and after one that failed."""
@@ -10,7 +10,7 @@ EVERY, AGAIN = 60.0, 15.0
 
 def falls_to(me: str, reading: Reading) -> bool:
     """Only while the cluster serves. The leader sends it; for one that runs Patroni, the first member that does not."""
-    agents = [each.name for each in reading.answers if own_fields(each)]
+    agents = [each.name for each in reading.answers if each.report.is_from_pgctl]
     sender = min(agents, key=lambda name: (name != reading.last_leader, name), default=None)
     return sender == me and _serves(reading)
 

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import events, fast_failover, hazards, inspection, states
+from pgctl.model import events, fast_failover, hazards, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_outcome import Outcome
@@ -15,8 +15,9 @@ from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import checks, commits, failures, kept_data, promotion, proxies, scheduled, sites
-from pgctl.verdict.checks import Extension, Finding, Impact
-from pgctl.verdict.reading import Reading, Severity, own_fields
+from pgctl.verdict.checks import Extension, Impact
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 from pgctl.verdict.sites import SiteLoss
 
 COMMITS = "Commits"
@@ -130,7 +131,7 @@ def document(verdict: Verdict) -> dict[str, object]:
         "failover": {"ready": bool(verdict.failover.candidates), **verdict.failover._asdict()},
         "lines": dict(verdict.lines),
         **({"sites": [loss._asdict() for loss in verdict.site_losses]} if verdict.site_losses else {}),
-        "findings": [{**finding._asdict(), "impact": impact} for impact, findings in by_impact for finding in findings],
+        "findings": [{**finding.to_mapping(), "impact": impact} for impact, findings in by_impact for finding in findings],
     }
 
 
@@ -139,7 +140,7 @@ def document(verdict: Verdict) -> dict[str, object]:
 
 def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     """Returns why the reading does not show whether writes work, or None if it does."""
-    any_agent_answers = any(answer.body for answer in reading.answers)
+    any_agent_answers = any(answer.answered for answer in reading.answers)
     if reading.cluster is not None:
         # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
         if _is_down(reading, writes):
@@ -256,10 +257,10 @@ def _is_unreachable(status: PeerStatus | None) -> bool:
 
 def _why_not_serving(primary: PeerStatus) -> str | None:
     """Returns why a running primary commits nothing, if its own agent has noticed that."""
-    reported = own_fields(primary)
-    if primary.probe_failure:
-        return f"{primary.name} runs but does not serve clients: {json_values.fields(reported.get('probe')).get('why')}"
-    wraparound = json_values.record(Wraparound, reported.get("wraparound"))
+    probe = primary.report.probe
+    if probe and probe.failure:
+        return f"{primary.name} runs but does not serve clients: {probe.why}"
+    wraparound = primary.report.wraparound or Wraparound()
     return f"{primary.name} refuses writes to prevent {wraparound.ids} wraparound" if wraparound.stopped else None
 
 
@@ -302,9 +303,9 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
         return Failover(f"{ready} ({loss}), but {candidate.name} {hazard}", outcome.candidates, outcome.lossless)
     if outcome.lossless and leader is not None:
         # Synchronous replication does not protect these two kinds of data.
-        if inspection.of(leader).subscriptions:
+        if leader.report.async_subscriptions:
             return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
-        if inspection.of(leader).unlogged_tables:
+        if leader.report.unlogged_tables:
             return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
     return Failover(f"{ready} ({loss})", outcome.candidates, outcome.lossless)
 

@@ -4,9 +4,8 @@ import shlex
 from collections.abc import Iterator
 
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading
 
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
@@ -16,11 +15,9 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
 
 
 def _copies(answer: PeerStatus) -> Iterator[str]:
-    for kept in json_values.rows(own_fields(answer).get("kept_data")):
-        paths = kept.get("paths")
-        if not isinstance(paths, list) or not paths:
+    for paths, size in answer.report.kept_data or ():
+        if not paths:
             continue
-        size = json_values.integer(kept.get("size"))
         amount = "data of unknown size" if size is None else show_bytes(size)
-        removal = shlex.join(["rm", "-r", *map(str, paths)])
+        removal = shlex.join(["rm", "-r", *paths])
         yield f"{answer.name} keeps {amount} aside (when you no longer need them, run `{removal}` on its host)"

@@ -4,14 +4,16 @@ from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from pgctl.model import agent_advice, health, quotes
+from pgctl.model import agent_advice, error_messages, health
+from pgctl.model.error_messages import Subject
 from pgctl.model.member import Role, State
+from pgctl.model.observations import WalPositions
 from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.model.quotes import Subject
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
-from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import MUCH_WAL, Reading
 
 APART = 5.0
 """Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""
@@ -31,22 +33,22 @@ _SIZES = (
 )
 
 
-def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
+def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
     `from_here` selects those that say more about the caller than about the cluster: see `Reading.statuses`.
     """
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
-        if not answer.body and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
+        if not answer.answered and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
             does = "answers, and refuses this command" if answer.refused else "is unreachable"
             refusal = reading.refusal(answer.name)
-            yield Fact(
+            yield Finding(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
                 refusal.hint if refusal else _agent_fix(reading, answer),
                 answer.name,
-                cause=quotes.show([refusal], reading.now) if refusal else "",
+                cause=error_messages.show([refusal], reading.now) if refusal else "",
             )
 
 
@@ -68,14 +70,14 @@ _ACCESS_FIXES = {
 }
 
 
-def primaries(reading: Reading) -> Iterator[Fact]:
+def primaries(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
     names = [each.name for each in reading.answers if each.role == Role.PRIMARY and each.state == State.RUNNING]
     plan = reading.known.upgrade if reading.known else UpgradePlan()
     names = [name for name in names if not plan.apart(name)]
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
-        yield Fact(
+        yield Finding(
             f"{' and '.join(names)} accept writes at once",
             f"each of their agents reports a running primary, and the leader is {reading.last_leader or 'unknown'}",
             f"keep clients away from {others}, and save what they wrote there. "
@@ -83,15 +85,15 @@ def primaries(reading: Reading) -> Iterator[Fact]:
         )
 
 
-def leader_partitioned(reading: Reading) -> Iterator[Fact]:
+def leader_partitioned(reading: Reading) -> Iterator[Finding]:
     """Reports a leader that cannot read the DCS, although the caller can. Its key no longer shows its problems."""
     cluster = reading.cluster
     leader = reading.by_name.get(cluster.leader_name or "") if cluster is not None else None
     if cluster is None or leader is None or not leader.primary:
         return
-    read_has_failed = json_values.flag(leader.body.get("cluster_unlocked"))
+    read_has_failed = leader.report.cluster_unlocked
     if read_has_failed and leader.dcs_unseen_for > cluster.settings.loop_wait:
-        yield Fact(
+        yield Finding(
             f"the leader {leader.name} cannot reach the DCS",
             f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",
             f"check the network between {leader.name} and the servers of the DCS",
@@ -99,7 +101,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Fact]:
         )
 
 
-def clocks(reading: Reading) -> Iterator[Fact]:
+def clocks(reading: Reading) -> Iterator[Finding]:
     """Reports clocks that differ from the median of all members and this host."""
     ahead = {"this host": 0.0}
     for answer in reading.answers:
@@ -112,7 +114,7 @@ def clocks(reading: Reading) -> Iterator[Fact]:
     for name, seconds in ahead.items():
         if abs(seconds - usual) > APART:
             word = "ahead" if seconds > usual else "behind"
-            yield Fact(
+            yield Finding(
                 f"the clock of {name} is {show_duration(abs(seconds - usual))} {word}",
                 f"compared with {', '.join(other for other in ahead if abs(ahead[other] - usual) <= APART)}",
                 "run `timedatectl set-ntp true` on that host",
@@ -120,21 +122,22 @@ def clocks(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def replay(reading: Reading) -> Iterator[Fact]:
+def replay(reading: Reading) -> Iterator[Finding]:
     """Reports standbys that receive WAL and do not apply it. One tagged nofailover may be delayed on purpose."""
     for answer in reading.answers:
-        xlog, tags = (json_values.fields(answer.body.get(key)) for key in ("xlog", "tags"))
+        wal = answer.report.wal or WalPositions()
+        tags = answer.report.tags or {}
         behind = (answer.received or 0) - (answer.replayed or 0)
         if answer.replayed is None or behind <= 0 or tags.get("nofailover") or answer.restored_to:
             continue
-        last, _ = json_values.timestamp(xlog.get("replayed_timestamp"))
+        last, _ = json_values.timestamp(wal.replayed_timestamp)
         late = (reading.now - last).total_seconds() if last else 0.0
-        paused = json_values.flag(xlog.get("paused"))
+        paused = wal.paused
         if not paused and behind <= MUCH_WAL and (behind <= SEGMENT or late <= LATE):
             continue
         sql = "SELECT pg_wal_replay_resume()" if paused else _HOLDS_REPLAY
         remedy = reading.command("query", "-m", answer.name, "-c", sql)
-        yield Fact(
+        yield Finding(
             f"{answer.name} has {show_bytes(behind)} of WAL that it has not replayed",
             ("replay is paused" if paused else "replay is slow, or waits for a query there")
             + (f"; its data is from {show_moment(last)}" if last else ""),
@@ -143,14 +146,12 @@ def replay(reading: Reading) -> Iterator[Fact]:
         )
 
 
-def disks(reading: Reading) -> Iterator[Fact]:
+def disks(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
-        for place, space in json_values.fields(own_fields(answer).get("disk")).items():
-            sizes = json_values.fields(space)
-            free, total = (json_values.integer(sizes.get(key)) for key in ("free", "total"))
+        for place, (free, total, _) in (answer.report.disk or {}).items():
             if free is None or not total or free / total > LOW_SPACE:
                 continue
-            yield Fact(
+            yield Finding(
                 f"{answer.name} has {show_bytes(free)} left for its {place}",
                 f"{free / total:.0%} of {show_bytes(total)} is free",
                 disk_fix(reading, answer.name, place),
@@ -168,13 +169,13 @@ def disk_fix(reading: Reading, name: str, place: str) -> str:
     )
 
 
-def archiving(reading: Reading) -> Iterator[Fact]:
+def archiving(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
-        if failure := json_values.text(own_fields(answer).get("archive_failure")):
+        if failure := answer.report.archive_failure:
             shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
-            cause = quotes.show(quotes.of(answer, Subject.ARCHIVE), reading.now)
+            cause = error_messages.show(answer.report.errors_about(Subject.ARCHIVE), reading.now)
             where = "" if cause else ". The server's log has its output"
-            yield Fact(
+            yield Finding(
                 f"{answer.name} does not archive its WAL",
                 f"the archiver's last attempt failed, on {failure}",
                 f"fix what makes archive_command fail, and archiving resumes{where}. To see the command, run `{shown}`",
@@ -183,22 +184,22 @@ def archiving(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def alerts(reading: Reading) -> Iterator[Fact]:
+def alerts(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
-        published = json_values.fields(own_fields(answer).get("alerts"))
+        published = answer.report.alerts or {}
         for key, what in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
             if failure := json_values.text(published.get(key)):
                 test = reading.command("notify", "--test")
                 remedy = f"correct the setting `notify`, or make sure that the receiver can be reached. Then run `{test}`"
-                yield Fact(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
+                yield Finding(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
 
 
-def rewind(reading: Reading) -> Iterator[Fact]:
-    unable = [answer.name for answer in reading.answers if own_fields(answer).get("can_rewind") is False]
+def rewind(reading: Reading) -> Iterator[Finding]:
+    unable = [answer.name for answer in reading.answers if answer.report.can_rewind is False]
     if not unable:
         return
     wanted = reading.cluster is None or reading.cluster.settings.postgresql.get("use_pg_rewind")
-    yield Fact(
+    yield Finding(
         f"pg_rewind cannot be used on {', '.join(unable)}",
         "pg_rewind is not installed there, or the server has neither data checksums nor wal_log_hints"
         if wanted
@@ -207,7 +208,7 @@ def rewind(reading: Reading) -> Iterator[Fact]:
     )
 
 
-def server_versions(reading: Reading) -> Iterator[Fact]:
+def server_versions(reading: Reading) -> Iterator[Finding]:
     """Reports different server versions. A member that has another major version because of an upgrade is ignored."""
     plan = reading.cluster.upgrade if reading.cluster else UpgradePlan()
 
@@ -218,11 +219,11 @@ def server_versions(reading: Reading) -> Iterator[Fact]:
     return _apart(reading, "servers", version)
 
 
-def agent_versions(reading: Reading) -> Iterator[Fact]:
+def agent_versions(reading: Reading) -> Iterator[Finding]:
     return _apart(reading, "agents", lambda answer: answer.software)
 
 
-def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str]) -> Iterator[Fact]:
+def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str]) -> Iterator[Finding]:
     found: dict[str, list[str]] = {}
     for answer in reading.answers:
         if text := version_of(answer):
@@ -230,4 +231,4 @@ def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str])
     if len(found) > 1:
         evidence = "; ".join(f"{text} on {', '.join(names)}" for text, names in sorted(found.items()))
         remedy = f"install the newest version on every host, and then run `{reading.command('upgrade')}`"
-        yield Fact(f"the {what} have different versions", evidence, remedy)
+        yield Finding(f"the {what} have different versions", evidence, remedy)

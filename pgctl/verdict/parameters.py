@@ -6,25 +6,25 @@ from collections.abc import Iterator, Mapping
 from pgctl.model import memory_limits
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
-from pgctl.verdict.reading import Fact, Reading, own_fields
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 _OF_ONE_HOST = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
 
 
-def beyond_memory(reading: Reading) -> Iterator[Fact]:
+def beyond_memory(reading: Reading) -> Iterator[Finding]:
     """Reports cluster-wide sizes that a member's host cannot hold."""
     parameters = json_values.fields(reading.cluster.settings.postgresql.get("parameters")) if reading.cluster else {}
     for answer in reading.answers:
-        own = own_fields(answer)
-        for each in memory_limits.too_large(parameters, json_values.integer(own.get("memory")) or 0):
-            if f"parameters.{each.name.lower()}" not in json_values.texts(own.get("overrides")):
+        for each in memory_limits.too_large(parameters, answer.report.memory or 0):
+            if f"parameters.{each.name.lower()}" not in (answer.report.overrides or ()):
                 remedy = reading.command("edit-config", "-p", f"{each.name}=SIZE")
-                yield Fact(
+                yield Finding(
                     f"{answer.name} has too little memory for {each.name} = {each.value}", each.reason, remedy, answer.name
                 )
 
 
-def differing(reading: Reading) -> Iterator[Fact]:
+def differing(reading: Reading) -> Iterator[Finding]:
     """Reports parameters that a member has from its own files or ALTER SYSTEM, and another one has not.
 
     What an agent's configuration sets differs on purpose.
@@ -37,7 +37,9 @@ def differing(reading: Reading) -> Iterator[Fact]:
             hidden = any(quoting.of_setting(name, value) != value for value in values.values())
             source = next(member for member, found in servers.items() if found.get(name, ("", False))[1])
             remedy = reading.command("edit-config", "-p", f"{name}={'VALUE' if hidden else values[source]}")
-            yield Fact(f"the members differ in {name}", _grouped(values, hidden), f"set it for all members with `{remedy}`")
+            yield Finding(
+                f"the members differ in {name}", _grouped(values, hidden), f"set it for all members with `{remedy}`"
+            )
 
 
 def _grouped(values: Mapping[str, str], hidden: bool) -> str:

@@ -2,14 +2,15 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import hazards, inspection
+from pgctl.model import hazards
 from pgctl.model.hazards import Hazard
 from pgctl.model.values import sql_names
 from pgctl.verdict import commits
-from pgctl.verdict.reading import Fact, Reading
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 
-def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
+def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
     """Reports subscriptions whose publisher forgets rows that no standby has, in a cluster that is or is not `synchronous`.
 
     Source: PostgreSQL 15, CREATE SUBSCRIPTION, synchronous_commit.
@@ -17,10 +18,10 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
     leader = reading.by_name.get(reading.last_leader)
     if leader is None or reading.known is None or reading.known.settings.synchronous is not synchronous:
         return
-    for database, name in inspection.of(leader).subscriptions:
+    for database, name in leader.report.async_subscriptions or ():
         sql = f"ALTER SUBSCRIPTION {sql_names.quoted(name)} SET (synchronous_commit = on)"
         cure = reading.command("query", "-r", "leader", "-d", database, "-c", sql)
-        yield Fact(
+        yield Finding(
             f'a failover can lose rows of the subscription "{name}" in the database "{database}"',
             "the subscription confirms rows to its publisher before a standby has them",
             cure
@@ -37,14 +38,14 @@ def sole_copy(reading: Reading) -> str | None:
     return None if commits.confirming(leader) or commits.standbys_needed(cluster, leader) else leader.name
 
 
-def unlogged_tables(reading: Reading) -> Iterator[Fact]:
+def unlogged_tables(reading: Reading) -> Iterator[Finding]:
     leader = reading.by_name.get(reading.last_leader)
-    if leader is not None and (tables := inspection.of(leader).unlogged_tables):
+    if leader is not None and (tables := leader.report.unlogged_tables):
         remedy = "run `ALTER TABLE name SET LOGGED` for each table whose rows matter"
-        yield Fact("a switchover or failover empties unlogged tables", f"they include {', '.join(tables)}", remedy)
+        yield Finding("a switchover or failover empties unlogged tables", f"they include {', '.join(tables)}", remedy)
 
 
-def collations(reading: Reading) -> Iterator[Fact]:
+def collations(reading: Reading) -> Iterator[Finding]:
     leader = reading.by_name.get(reading.last_leader)
     for answer in reading.answers:
         published = answer.hazard == Hazard.COLLATION and "has found another collation version than the last leader's"
@@ -54,4 +55,4 @@ def collations(reading: Reading) -> Iterator[Fact]:
                 "cluster to its version instead, switch over with --allow-hazard, and REINDEX every database before "
                 "clients write"
             )
-            yield Fact(f"{answer.name} may sort text differently", f"{answer.name} {differs}", remedy, answer.name)
+            yield Finding(f"{answer.name} may sort text differently", f"{answer.name} {differs}", remedy, answer.name)

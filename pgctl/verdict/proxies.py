@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator, Mapping
 
-from pgctl.model import addresses, hazards, inspection
+from pgctl.model import addresses, hazards
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT
-from pgctl.verdict.reading import Fact, Reading
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 STATUS = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
 _PORTS = (WRITE_PORT, POOLER_PORT)
@@ -12,7 +13,7 @@ _PORTS = (WRITE_PORT, POOLER_PORT)
 
 def _dead(reading: Reading, port: int) -> Mapping[str, list[str]]:
     """Address → who has probed it, if that port has led none of them to the present leader."""
-    probes = {each.name: inspection.proxy_probe(each) for each in reading.answers}
+    probes = {each.name: each.report.proxy for each in reading.answers}
     current = {name: probe for name, probe in probes.items() if probe and probe.leader == reading.last_leader}
     found = [probe.dead if port == WRITE_PORT else probe.dead_poolers for probe in current.values()]
     return {address: list(current) for dead in found for address in dead if all(address in each for each in found)}
@@ -32,7 +33,7 @@ def blocked(reading: Reading) -> str | None:
     return None
 
 
-def unreached(reading: Reading) -> Iterator[Fact]:
+def unreached(reading: Reading) -> Iterator[Finding]:
     """Reports members that run, and that clients could not reach as the primary."""
     cluster = reading.known
     if cluster is None or (proxy := cluster.settings.proxy) is None:
@@ -44,10 +45,10 @@ def unreached(reading: Reading) -> Iterator[Fact]:
                 remedy = f"run `{STATUS}` on its host, and make sure that port {MEMBER_PORT} is open between the hosts"
             else:
                 evidence, remedy = f"proxy.hosts has {', '.join(proxy.hosts)}", "run `pgctl setup --proxy` on its host"
-            yield Fact(f"no proxy reaches the server of {name}", evidence, remedy, name)
+            yield Finding(f"no proxy reaches the server of {name}", evidence, remedy, name)
 
 
-def entries(reading: Reading) -> Iterator[Fact]:
+def entries(reading: Reading) -> Iterator[Finding]:
     """Reports addresses that do not lead to a running primary. That of a lost host is a consequence."""
     proxy, leader = reading.known.settings.proxy if reading.known else None, reading.statuses.get(reading.last_leader)
     if proxy is None or leader is None or not leader.primary:
@@ -58,4 +59,4 @@ def entries(reading: Reading) -> Iterator[Fact]:
         host = hosts.get(address, "")
         if not host or (host in reading.statuses and reading.statuses[host].state):
             problem = f"{addresses.join(address, port)} does not lead to the primary"
-            yield Fact(problem, f"probed by {', '.join(names)}", f"run `{STATUS}` on {host or 'each host'}", host)
+            yield Finding(problem, f"probed by {', '.join(names)}", f"run `{STATUS}` on {host or 'each host'}", host)

@@ -1,50 +1,27 @@
-"""The input and the output of the checks. Values only."""
+"""The input of the checks. Values only."""
 
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_assessment, diagnosis, election, events, failover_outcome, health
+from pgctl.model import data_assessment, election, events, failover_outcome, health
 from pgctl.model.cluster import Cluster
-from pgctl.model.diagnosis import Diagnosis
+from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.quotes import Quote, Subject
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import Failure, PgctlError
+from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
 """Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
-
-
-class Severity(StrEnum):
-    ERROR = "error"
-    WARNING = "warning"
-
-
-class Fact(NamedTuple):
-    """Something that a check found. `remedy` is the command that fixes it, or says where to look."""
-
-    problem: str
-    evidence: str
-    remedy: str
-    member: str = ""
-    severity: Severity | None = None
-    """The severity, if it is not that of the check."""
-    cause: str = ""
-    """What PostgreSQL or one of its programs has said about it. It may have several lines."""
-    follows: tuple[tuple[str, str], ...] = ()
-    """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
-    quoted: str = ""
-    """The message, if the fact only reports a failure. It is not listed beside an earlier finding that has it."""
 
 
 class Certificate(NamedTuple):
@@ -81,7 +58,7 @@ class LocalAgent:
     """When the certificate that the server presents expires."""
     logins: tuple[LoginProblem, ...] = ()
     pooler_logins: tuple[LoginProblem, ...] = ()
-    proxy_faults: tuple[Fact, ...] = ()
+    proxy_faults: tuple[Finding, ...] = ()
     """Where a client on this host does not get through the proxies."""
     server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
     """Member → parameter → its value, and whether another file than the agent's sets it."""
@@ -121,34 +98,28 @@ class Reading:
         return health.last_leader(self.known) if self.known else ""
 
     @cached_property
-    def diagnoses(self) -> Mapping[str, Diagnosis]:
-        """What each member has found unsound."""
-        return {answer.name: diagnosis.of(answer) for answer in self.answers}
-
-    @cached_property
     def statuses(self) -> Mapping[str, PeerStatus]:
         """Each member's answer. Its key in the DCS stands in if it was not asked, or cannot be asked from here."""
-        cut_off = not any(answer.body for answer in self.answers)
+        cut_off = not any(answer.answered for answer in self.answers)
         stored = {str(each.name): election.stored_status(each) for each in self.cluster.members} if self.cluster else {}
         heard = {each.name: each for each in self.answers if each.name not in stored or not (cut_off or each.refused)}
         return {**stored, **heard}
 
-    def failures(self, name: str, subject: Subject) -> list[Quote]:
+    def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
-        published = self.diagnoses[name].quotes if name in self.diagnoses else ()
-        wanted = (quote for quote in published if quote.subject == subject and quote.message)
-        return sorted(wanted, key=lambda quote: quote.last)
+        wanted = self.by_name[name].report.errors_about(subject) if name in self.by_name else ()
+        return sorted(wanted, key=lambda error: error.last)
 
-    def refusal(self, name: str) -> Quote | None:
+    def refusal(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
-        answers = name in self.by_name and self.by_name[name].body
+        answers = name in self.by_name and self.by_name[name].answered
         event = events.refusal(self.known.journal, name) if self.known and not answers else None
         if event is None:
             return None
         at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
         failure = Failure.parse(event.failed)
         hint = failure.hint or "Fix the cause that the message names, and start the agent."
-        return Quote(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=at, last=at)
+        return ErrorMessage(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=at, last=at)
 
     def current(self, cluster: Cluster) -> Cluster:
         """The cluster with the positions that the standbys have now.
@@ -177,8 +148,3 @@ class Reading:
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))
-
-
-def own_fields(answer: PeerStatus) -> Mapping[str, object]:
-    """Returns the part of a status that only pgctl's agents send. It is empty for Patroni."""
-    return json_values.fields(answer.body.get("pgctl"))

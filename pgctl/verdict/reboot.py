@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from pgctl.model import hazards, health, sync_eligibility
 from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
-from pgctl.model.quotes import Subject
 from pgctl.verdict import commits, failures, judge
 from pgctl.verdict.judge import Failover, Level
 from pgctl.verdict.reading import Reading
@@ -41,7 +41,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
 def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
     """The standbys that stream by their own answers."""
     found = (each for each in reading.answers if each.state == State.RUNNING and each.name != cluster.leader_name)
-    return {each.name for each in found if each.body.get("replication_state") == "streaming"}
+    return {each.name for each in found if each.report.replication_state == "streaming"}
 
 
 def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
@@ -73,7 +73,7 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
             yield "no leader runs, and this member may be needed to take over"
-    elif name not in streaming and not (health.is_streaming(cluster.member(name)) and not reading.by_name[name].body):
+    elif name not in streaming and not (health.is_streaming(cluster.member(name)) and not reading.by_name[name].answered):
         return
     elif _commits_would_wait(reading, cluster, name):
         yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
@@ -95,6 +95,6 @@ def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     proxy, leader = cluster.settings.proxy, reading.by_name.get(cluster.leader_name or "")
     if proxy is None or leader is None:
         return
-    up = (each for each in reading.answers if each.body and each.name in proxy.hosts)
+    up = (each for each in reading.answers if each.answered and each.name in proxy.hosts)
     if [each.name for each in up if not hazards.no_proxy_reaches(cluster, each, leader)] == [name]:
         yield f"no other host has a working proxy{f' for {proxy.virtual_address}' if proxy.virtual_address else ''}"

@@ -6,7 +6,8 @@ from pgctl.model import failover_checks, request_conflicts
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.primitives.units import show_moment
-from pgctl.verdict.reading import Fact, Reading
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
 
 
 def _describe(request: FailoverRequest) -> str:
@@ -29,11 +30,11 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Under way", _describe(request)
 
 
-def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Warns if the scheduled switchover would be refused now. It stays scheduled: the obstacle may pass."""
-    answers = reading.by_name if any(answer.body for answer in reading.answers) else None
+    answers = reading.by_name if any(answer.answered for answer in reading.answers) else None
     if rejections := failover_checks.against_scheduled(cluster, reading.now, answers):
         reasons = "; ".join(each.own_text or each.text for each in rejections)
         evidence = " ".join(filter(None, (f"There is {_scheduled(reading)}.", *(each.hint for each in rejections))))
         remedy = f"fix that before the switchover is due, or cancel it with `{reading.command('flush', 'switchover')}`"
-        yield Fact(f"the scheduled switchover would fail now: {reasons}", evidence, remedy)
+        yield Finding(f"the scheduled switchover would fail now: {reasons}", evidence, remedy)

@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 
 from pgctl.model import serving
+from pgctl.model.observations import ProbeTrouble
 from pgctl.model.serving import Cause, Holder, Wraparound
-from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import members
-from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 SOON, VERY_SOON = 12 * 3600.0, 3600.0
 """Seconds until a disk is full that cause a warning, and an error."""
@@ -19,27 +20,27 @@ _FIXES: dict[str, str] = {
 }
 
 
-def probes(reading: Reading) -> Iterator[Fact]:
+def probes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that fail the probe, and warns of those that are too busy for a new session."""
     for answer in reading.answers:
-        probe = json_values.fields(own_fields(answer).get("probe"))
+        probe = answer.report.probe or ProbeTrouble()
         if answer.probe_failure:
-            yield Fact(
+            yield Finding(
                 f"{answer.name} runs but does not serve clients",
-                f"for {show_duration(json_values.seconds(probe.get('for_s')) or 0)}: {json_values.text(probe.get('why'))}",
+                f"for {show_duration(probe.for_s or 0)}: {probe.why}",
                 _FIXES.get(answer.probe_failure, reading.command("explain", answer.name)),
                 answer.name,
             )
-        elif busy := json_values.text(probe.get("busy")):
+        elif busy := probe.busy:
             fix = "if it is overloaded, end idle or blocking sessions, or use a pooler. The agent leaves a busy server alone"
-            yield Fact(f"{answer.name} opened no new session at the last probe", busy, fix, answer.name, Severity.WARNING)
+            yield Finding(f"{answer.name} opened no new session at the last probe", busy, fix, answer.name, Severity.WARNING)
 
 
-def wraparound(reading: Reading) -> Iterator[Fact]:
+def wraparound(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
-        found = json_values.record(Wraparound, own_fields(answer).get("wraparound"))
+        found = answer.report.wraparound or Wraparound()
         if answer.primary and found.age >= serving.OLD:
-            yield Fact(
+            yield Finding(
                 f"{answer.name} {'refuses writes to prevent' if found.stopped else 'approaches'} {found.ids} wraparound",
                 f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used, and {found.cause}",
                 _wraparound_fix(reading, answer.name, found),
@@ -64,15 +65,14 @@ def _wraparound_fix(reading: Reading, member: str, found: Wraparound) -> str:
     return f"{first[found.holder]}. Then run `{vacuum}`" if found.holder in first else vacuum
 
 
-def filling_disks(reading: Reading) -> Iterator[Fact]:
+def filling_disks(reading: Reading) -> Iterator[Finding]:
     """Reports disks that will be full soon at the present rate, however much is free."""
     for answer in reading.answers:
-        for place, space in json_values.fields(own_fields(answer).get("disk")).items():
-            sizes = json_values.fields(space)
-            left = json_values.seconds(sizes.get("full_in_s"))
+        for place, space in (answer.report.disk or {}).items():
+            left = space.full_in_s
             if left is not None and left < SOON:
-                free = show_bytes(json_values.number(sizes.get("free")))
-                yield Fact(
+                free = show_bytes(space.free or 0)
+                yield Finding(
                     f"the disk of {answer.name} for its {place} will be full in about {show_duration(left)}",
                     f"{free} are free, and the free space has been shrinking for ten minutes or more",
                     members.disk_fix(reading, answer.name, place),

@@ -4,13 +4,15 @@ import json
 import shlex
 from collections.abc import Iterator
 
-from pgctl.model import inspection, quotes
-from pgctl.model.diagnosis import Diagnosis, Edit, Limit
+from pgctl.model import error_messages
+from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
-from pgctl.model.quotes import Subject
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import Edit, Limit
 from pgctl.primitives.units import show_bytes, show_count
+from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.members import NO_SPACE
-from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+from pgctl.verdict.reading import Reading
 
 REPEATED_CRASHES = 3
 _NEEDED = {"max_wal_senders": 2, "max_replication_slots": 1}
@@ -23,44 +25,44 @@ _WHO_USES = {
 }
 
 
-def _diagnoses(reading: Reading) -> Iterator[tuple[str, Diagnosis]]:
-    """Yields each running member's name and diagnosis. That of a server that is down is out of date."""
-    return ((name, own) for name, own in reading.diagnoses.items() if reading.by_name[name].state == State.RUNNING)
+def _reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
+    """Yields each running member's name and report. That of a server that is down is out of date."""
+    return ((answer.name, answer.report) for answer in reading.answers if answer.state == State.RUNNING)
 
 
-def crashes(reading: Reading) -> Iterator[Fact]:
+def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
     for answer in reading.answers:
-        said = quotes.of(answer, Subject.CRASH)
-        if any(quote.times >= REPEATED_CRASHES for quote in said):
+        said = answer.report.errors_about(Subject.CRASH)
+        if any(error.times >= REPEATED_CRASHES for error in said):
             remedy = (
                 "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
                 "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
             )
-            cause, follows = quotes.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
-            yield Fact(
+            cause, follows = error_messages.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
+            yield Finding(
                 f"the server of {answer.name} keeps crashing", "its log says so", remedy, answer.name, None, cause, follows
             )
 
 
-def checksums(reading: Reading) -> Iterator[Fact]:
-    everyone = dict(_diagnoses(reading))
+def checksums(reading: Reading) -> Iterator[Finding]:
+    everyone = dict(_reports(reading))
     for name, own in everyone.items():
         if not (own.damaged_pages or own.checksum_failures):
             continue
         sound = [
             other
             for other, theirs in everyone.items()
-            if own.damaged_pages and {*own.damaged_pages} <= {*theirs.sound_pages} and not theirs.checksum_failures
+            if own.damaged_pages and {*own.damaged_pages} <= {*(theirs.sound_pages or ())} and not theirs.checksum_failures
         ]
         counted = (
             f"{show_count(row.failures, 'failure')} in {row.database or 'the shared catalogs'}"
-            for row in own.checksum_failures
+            for row in own.checksum_failures or ()
         )
-        evidence = "; ".join((*map(str, own.damaged_pages), *counted))
+        evidence = "; ".join((*map(str, own.damaged_pages or ()), *counted))
         has = f"{' and '.join(sound)} {'has' if len(sound) == 1 else 'have'} a sound copy"
         problem = f"pages of {name} fail their checksum, and {has if sound else 'no sound copy is known'}"
-        yield Fact(problem, evidence, _checksum_fix(reading, name, sound), name)
+        yield Finding(problem, evidence, _checksum_fix(reading, name, sound), name)
 
 
 def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
@@ -75,36 +77,36 @@ def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
     return f"`{reading.command('switchover', '--candidate', sound[0])}`. Then {replace}"
 
 
-def obstacles(reading: Reading) -> Iterator[Fact]:
+def obstacles(reading: Reading) -> Iterator[Finding]:
     """Reports the first file on each member that would make a clone or a rewind fail."""
-    for name, own in _diagnoses(reading):
-        can_rewind = own_fields(reading.by_name[name]).get("can_rewind") is True
+    for name, own in _reports(reading):
         files = sorted(
-            (each for each in own.obstacles if each.stops_clone or can_rewind), key=lambda each: not each.stops_clone
+            (each for each in own.obstacles or () if each.stops_clone or own.can_rewind),
+            key=lambda each: not each.stops_clone,
         )
         if files:
             what = f"a clone or rewind from {name}" if files[0].stops_clone else f"a rewind of {name}"
             evidence = "; ".join(f"{file.path}: {file.reason}" for file in files)
             listed = shlex.join(file.path for file in files)
             remedy = f"move these files out of the data directory, or let the server's user read and write them: {listed}"
-            yield Fact(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
+            yield Finding(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
 
 
-def limits(reading: Reading) -> Iterator[Fact]:
-    for name, own in _diagnoses(reading):
-        for limit in own.limits:
+def limits(reading: Reading) -> Iterator[Finding]:
+    for name, own in _reports(reading):
+        for limit in own.limits or ():
             if limit.holder and limit.used >= _NEARLY * limit.most:
                 problem = f"the slot {limit.holder} on {name} has nearly used up {limit.parameter}"
                 evidence = f"it holds {show_bytes(limit.used)}, and is lost beyond {show_bytes(limit.most)}"
                 raise_limit = reading.command("edit-config", "-p", f"{limit.parameter}=SIZE")
                 remedy = f"let its standby catch up, or raise the limit with `{raise_limit}`"
-                yield Fact(problem, evidence, remedy, name)
+                yield Finding(problem, evidence, remedy, name)
             elif limit.parameter in _NEEDED and limit.most - limit.used < _NEEDED[limit.parameter]:
                 problem = f"{name} uses {limit.used} of its {limit.most} {limit.parameter}"
                 evidence = (
                     f"a clone needs {_NEEDED[limit.parameter]} of them, and a standby that reconnects may need as many"
                 )
-                yield Fact(problem, evidence, _limit_fix(reading, name, limit), name)
+                yield Finding(problem, evidence, _limit_fix(reading, name, limit), name)
 
 
 def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
@@ -114,27 +116,29 @@ def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
     return f"list them with `{who}`, and free those that are not needed. Or raise the limit with `{more}` and `{restart}`"
 
 
-def volumes(reading: Reading) -> Iterator[Fact]:
+def volumes(reading: Reading) -> Iterator[Finding]:
     """Reports what `members.disks` does not: volumes of tablespaces and logs, and the inodes of all."""
     for answer in reading.answers:
-        for volume in reading.diagnoses[answer.name].volumes:
+        for volume in answer.report.volumes or ():
             remedy = f"on its host, make the file system of {volume.path} larger, or remove what is not needed there"
             if volume.place not in ("data", "pg_wal") and volume.total and volume.free / volume.total <= NO_SPACE:
                 problem = f"{answer.name} has {show_bytes(volume.free)} left for its {volume.place} in {volume.path}"
-                yield Fact(problem, f"{volume.free / volume.total:.0%} of {show_bytes(volume.total)}", remedy, answer.name)
+                yield Finding(
+                    problem, f"{volume.free / volume.total:.0%} of {show_bytes(volume.total)}", remedy, answer.name
+                )
             elif volume.inodes and volume.free_inodes / volume.inodes <= NO_SPACE:
                 problem = f"{answer.name} has {show_count(volume.free_inodes, 'inode')} left for its {volume.place}"
-                yield Fact(problem, f"of {volume.inodes} in {volume.path}; each file needs one", remedy, answer.name)
+                yield Finding(problem, f"of {volume.inodes} in {volume.path}; each file needs one", remedy, answer.name)
 
 
-def edits(reading: Reading) -> Iterator[Fact]:
-    for name, own in _diagnoses(reading):
-        for edit in own.edits:
+def edits(reading: Reading) -> Iterator[Finding]:
+    for name, own in _reports(reading):
+        for edit in own.edits or ():
             changes = (*(f"added: {line}" for line in edit.added), *(f"removed: {line}" for line in edit.removed))
             evidence = "; ".join(changes) or "its lines are in another order"
             problem = f"{edit.path} on {name} was changed by hand, and the agent will overwrite it"
             drop = reading.command("reload", name)
-            yield Fact(
+            yield Finding(
                 problem, evidence, f"to keep the change, {_keep(reading, name, edit)}. To undo it, run `{drop}`", name
             )
 
@@ -151,11 +155,11 @@ def _keep(reading: Reading, name: str, edit: Edit) -> str:
     return f"run `{reading.command('edit-config', *words)}`"
 
 
-def virtual_address(reading: Reading) -> Iterator[Fact]:
+def virtual_address(reading: Reading) -> Iterator[Finding]:
     proxy = reading.known.settings.proxy if reading.known else None
-    holders = [answer.name for answer in reading.answers if inspection.of(answer).holds_address]
+    holders = [answer.name for answer in reading.answers if answer.report.holds_address]
     if proxy is not None and len(holders) > 1:
-        yield Fact(
+        yield Finding(
             f"{' and '.join(holders)} hold the virtual address {proxy.virtual_address} at once",
             "it is on a network interface of each, so keepalived on these hosts cannot reach each other",
             "let VRRP (IP protocol 112, by multicast) pass between the hosts. Where the network drops it, as in most "

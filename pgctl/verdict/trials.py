@@ -3,71 +3,72 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from pgctl.model import hazards, trials
+from pgctl.model import hazards
 from pgctl.model.member import State
-from pgctl.model.trials import Failure, Trial
+from pgctl.model.trials import FailedTrial, Trial
 from pgctl.verdict import refusals
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 
-def _failures(reading: Reading, trial: Trial) -> Iterator[tuple[str, Failure]]:
+def _failures(reading: Reading, trial: Trial) -> Iterator[tuple[str, FailedTrial]]:
     """Yields each running member's name with each of its failures. Those of a server that is down are out of date."""
     for answer in reading.answers:
-        for failure in trials.of(answer) or () if answer.state == State.RUNNING else ():
+        for failure in answer.report.failed_trials or () if answer.state == State.RUNNING else ():
             if failure.trial == trial:
                 yield answer.name, failure
 
 
-def _by_target(reading: Reading, trial: Trial) -> Iterator[tuple[Failure, list[str]]]:
+def _by_target(reading: Reading, trial: Trial) -> Iterator[tuple[FailedTrial, list[str]]]:
     """Yields a failure for each database or library, with the members that have it."""
     members: dict[str, list[str]] = defaultdict(list)
-    examples: dict[str, Failure] = {}
+    examples: dict[str, FailedTrial] = {}
     for name, failure in _failures(reading, trial):
         members[failure.target].append(name)
         examples.setdefault(failure.target, failure)
     return ((examples[target], names) for target, names in members.items())
 
 
-def _local_fact(reading: Reading, problem: str, failure: Failure, names: list[str], remedy: str) -> Fact:
+def _local_finding(reading: Reading, problem: str, failure: FailedTrial, names: list[str], remedy: str) -> Finding:
     on_primary = reading.last_leader in names
     evidence = "applications get that error now" if on_primary else "applications would get that error after a promotion"
     member = names[0] if len(names) == 1 else ""
-    return Fact(problem, evidence, remedy, member, Severity.ERROR if on_primary else None, failure.message)
+    return Finding(problem, evidence, remedy, member, Severity.ERROR if on_primary else None, failure.message)
 
 
-def databases(reading: Reading) -> Iterator[Fact]:
+def databases(reading: Reading) -> Iterator[Finding]:
     for failure, names in _by_target(reading, Trial.DATABASE):
         listed = ", ".join(names)
         remedy = (
             f"on the host of {listed}, install what the message names. A server finds a new locale only after "
             f"`{reading.command('restart', *names)}`"
         )
-        yield _local_fact(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
+        yield _local_finding(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
 
 
-def untried(reading: Reading) -> Iterator[Fact]:
+def untried(reading: Reading) -> Iterator[Finding]:
     """Reports the databases that have not passed their trial, although nothing is known against them."""
     for answer in reading.answers:
         if answer.state == State.RUNNING and (why := hazards.untried(answer)):
             remedy = f"run `{reading.command('doctor')}` again when the server is less busy"
-            yield Fact(f"{answer.name} {why}", "its trials have not ended, or got no answer in time", remedy, answer.name)
+            yield Finding(f"{answer.name} {why}", "its trials have not ended, or got no answer in time", remedy, answer.name)
     for failure, names in _by_target(reading, Trial.SKIPPED):
         problem = f'the database "{failure.target}" cannot be tried on {", ".join(names)}'
         remedy = "let the agent's superuser into it, or check it yourself before a switchover"
-        yield Fact(problem, "the error concerns only the agent's own session", remedy, cause=failure.message)
+        yield Finding(problem, "the error concerns only the agent's own session", remedy, cause=failure.message)
 
 
-def libraries(reading: Reading) -> Iterator[Fact]:
+def libraries(reading: Reading) -> Iterator[Finding]:
     for failure, names in _by_target(reading, Trial.LIBRARY):
         listed = ", ".join(names)
         remedy = f"install the extension's package on the host of {listed}, or drop the extension or slot that needs it"
-        yield _local_fact(reading, f'the library "{failure.target}" is missing on {listed}', failure, names, remedy)
+        yield _local_finding(reading, f'the library "{failure.target}" is missing on {listed}', failure, names, remedy)
 
 
-def logins(reading: Reading, *, trial: Trial) -> Iterator[Fact]:
-    """Reports the connections that fail for the same reason as one fact, such as all that use an expired password."""
+def logins(reading: Reading, *, trial: Trial) -> Iterator[Finding]:
+    """Reports the connections that fail for the same reason as one finding, such as all that use an expired password."""
     running = {name for name, status in reading.statuses.items() if status.state == State.RUNNING}
-    by_reason: dict[tuple[str, str], list[tuple[str, Failure]]] = defaultdict(list)
+    by_reason: dict[tuple[str, str], list[tuple[str, FailedTrial]]] = defaultdict(list)
     for name, failure in _failures(reading, trial):
         if failure.target in running:
             by_reason[failure.role, failure.sqlstate].append((name, failure))
@@ -86,12 +87,12 @@ def logins(reading: Reading, *, trial: Trial) -> Iterator[Fact]:
         )
         remedy = _login_fix(reading, failure, name)
         follows = [("limit", target) for target in targets if failure.sqlstate == refusals.TOO_MANY_CONNECTIONS]
-        yield Fact(
+        yield Finding(
             problem, evidence, remedy, name if len(sources) == 1 else "", cause=failure.message, follows=tuple(follows)
         )
 
 
-def _login_fix(reading: Reading, failure: Failure, member: str) -> str:
+def _login_fix(reading: Reading, failure: FailedTrial, member: str) -> str:
     if failure.hint:
         return failure.hint
     if not failure.sqlstate:

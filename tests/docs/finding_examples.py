@@ -13,6 +13,7 @@ from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, Role
+from pgctl.model.member_report import NO_REPORT, MemberReport
 from pgctl.model.partner import Link, Report, write_link
 from pgctl.model.peer_status import AccessProblem
 from pgctl.model.settings import Settings, SyncMode
@@ -136,7 +137,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "store-alarm": (read(cluster(alarms=(etcd_messages._ALARMS["NOSPACE"],))),),
     "split-brain": (read(body={"db2": {"role": "primary"}}),),
     "leader": (
-        answering("db1", dcs_unseen_for=14.0, body={"cluster_unlocked": True}),
+        answering("db1", dcs_unseen_for=14.0, report=MemberReport(cluster_unlocked=True)),
         read(cluster(leader=None, names=NAMES[1:], journal=Journal(reported=Reported("db1")))),
         read(member("db1", state="stopped"), body={"db1": {"state": "stopped"}}),
     ),
@@ -178,7 +179,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "agent": (
         read(lost=("db3",)),
-        answering("db3", body={}, refused=True, problem="answered 401", access_problem=AccessProblem.PASSWORD),
+        answering("db3", report=NO_REPORT, refused=True, problem="answered 401", access_problem=AccessProblem.PASSWORD),
     ),
     "replay": (read(member("db3", replay_lsn=_BEHIND)),),
     "vote": (etcd(*NAMES, lost="db3"), etcd("db1"), etcd("db1", "db2"), etcd(*NAMES, size=1700 * 1024**2)),

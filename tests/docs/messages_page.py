@@ -8,7 +8,7 @@ from pgctl.cli.output.messages import wrap_line
 from pgctl.model import event_text
 from pgctl.model.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
 from pgctl.verdict import checks
-from pgctl.verdict.checks import Finding
+from pgctl.verdict.finding import Finding
 from tests.docs.finding_examples import EXAMPLES
 from tests.docs.rule_pages import GENERATED
 

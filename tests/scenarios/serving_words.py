@@ -12,14 +12,14 @@ from datetime import UTC, datetime
 
 from pgctl.ha.failover import serving
 from pgctl.model.events import Event, Journal
-from pgctl.model.serving import Cause, Failure, ProbeResult
+from pgctl.model.serving import Cause, FailedProbe, ProbeResult
 
 NOW, WALL = 1000.0, 1_700_000_000.0
 
 
 def fails(draft, words):
     cause = Cause(words.first())
-    failure = Failure(cause, NOW - words.number(cause))
+    failure = FailedProbe(cause, NOW - words.number(cause))
     probe = ProbeResult(write=failure) if cause is Cause.DISK else ProbeResult(login=failure)
     draft.server = replace(draft.server, probe=probe, postmaster=None if words.flag("unseen") else draft.server.postmaster)
     flushed, restarted = words.number("flushed") or NOW, words.number("restarted")

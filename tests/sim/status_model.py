@@ -52,7 +52,7 @@ def take(world: Any) -> None:
     known = (nodes[each.name] for each in health.with_silent(cluster) if each.name in nodes)
     answers = tuple(map(_answer, known))
     leader = cluster.leader_name or ""
-    hidden = leader in nodes and not any(each.body for each in answers if each.name == leader)
+    hidden = leader in nodes and not any(each.answered for each in answers if each.name == leader)
     listening = hidden and nodes[leader].server.running and not nodes[leader].server.still
     now = datetime.fromtimestamp(world.clock.wall(), UTC)
     found = judge.judge(Reading("sim", now, cluster, answers=answers, listening=listening))

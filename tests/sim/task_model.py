@@ -12,7 +12,7 @@ from greenlet import getcurrent
 from pgctl.agent import inspector, wiring
 from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
 from pgctl.primitives.errors import ServerError
 from tests.sim.local_server import nothing
 from tests.sim.scheduler import sleep
@@ -40,7 +40,7 @@ SUBSTITUTES = (
     (
         inspector,
         "Examiner",
-        lambda services: SimpleNamespace(examine=nothing, read_log=nothing, renew_catalogs=nothing, findings=Inspection),
+        lambda services: SimpleNamespace(examine=nothing, read_log=nothing, renew_catalogs=nothing, findings=MemberReport),
     ),
     (inspector, "updates", SimpleNamespace(installed_version=str, is_replaced=lambda pid: False)),
     (inspector, "net", SimpleNamespace(responds=lambda *_: True, accepts=lambda *_: True, is_own_address=lambda _: False)),

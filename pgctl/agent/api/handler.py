@@ -207,7 +207,7 @@ class RequestHandler:
             request = yield from self._with_positions(request, good_for)
         if request.wants_catalogs:
             with suppress(Refused):  # the answer then has the last findings
-                yield from self._in("catalogs", self._published_state.renew_inspection, _CATALOGS_WITHIN)
+                yield from self._in("catalogs", self._published_state.renew_observations, _CATALOGS_WITHIN)
         if request.asks_for_primary and not held:
             yield from self._await_primary()
         if request.asks_members:

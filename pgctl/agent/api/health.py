@@ -15,6 +15,7 @@ from pgctl.ha.failover import serving
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.model.member import Role, State
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes, parse_seconds
@@ -52,28 +53,26 @@ def check(path: str) -> str:
     return "health" if "health" in path else _EXACT.get(path, "")
 
 
-def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, body: Mapping[str, object], now: Instant) -> bool:
-    """Whether the check that `path` asks for holds; `body` is the status as answered. Raises BadQuery."""
+def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
+    """Whether the check that `path` asks for holds; `report` is its `summary`. Raises BadQuery."""
     name = check(path)
-    return _results(query, snapshot, body, now).get(name, False) and (name in _LEADING or _tags_match(query, snapshot))
+    return _results(query, snapshot, report, now).get(name, False) and (name in _LEADING or _tags_match(query, snapshot))
 
 
-def _results(
-    query: Mapping[str, str], snapshot: AgentSnapshot, body: Mapping[str, object], now: Instant
-) -> Mapping[str, bool]:
+def _results(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> Mapping[str, bool]:
     """The result of each check, by its name."""
     view = snapshot.view
     serves, wraparound = serving.reported(view) is None, view.server.wraparound
     last_seen = Phase.PRIMARY if snapshot.promoted else view.server.phase
     phase = last_seen if serves and api_status.fresh(snapshot, now) else Phase.HUNG
-    role, running = body["role"], serves and body["state"] == State.RUNNING
-    sync, quorum = "sync_standby" in body, "quorum_standby" in body
+    role, running = report.role, serves and report.state == State.RUNNING
+    sync, quorum = bool(report.sync_standby), bool(report.quorum_standby)
     cluster = api_status.known_cluster(snapshot, now)
     standby_cluster = view.settings.standby_cluster is not None
     locked = snapshot.lease.left(now) > 0
     replica = running and role == Role.REPLICA and not snapshot.promoted
     replica = replica and not view.host.tags.noloadbalance and not _diverged(snapshot)
-    wanted = query.get("replication_state") in (None, body.get("replication_state"))
+    wanted = query.get("replication_state") in (None, report.replication_state or None)
     replica = replica and not _lagging(query, snapshot, now) and not _stale(query, snapshot, now)
     replica = replica and wanted and not replay_progress.hangs(view)
     if cluster is None and view.settings.pause:

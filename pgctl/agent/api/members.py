@@ -78,4 +78,4 @@ class Members:
 
 def answered(status: PeerStatus | None) -> bool:
     """Whether the member's agent answered, even if it refused the request."""
-    return status is not None and (bool(status.body) or status.refused)
+    return status is not None and (status.answered or status.refused)

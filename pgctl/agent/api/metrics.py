@@ -15,6 +15,7 @@ from pgctl.ha.failover import serving
 from pgctl.ha.retries import Retries
 from pgctl.model.backup import BackupState, Ordinal
 from pgctl.model.member import Role, State
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import Instant, Wall
@@ -71,7 +72,7 @@ def _version() -> str:
 
 def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     server, role, state = snapshot.view.server, api_status.role(snapshot, now), api_status.state(snapshot, now)
-    body = api_status.status(snapshot, now)
+    report = api_status.summary(snapshot, now)
     started = server.postmaster.start_time if server.postmaster else None
     replication = server.replication_state if server.phase is Phase.STANDBY else None
     states = [str(known) for known in State]
@@ -80,14 +81,14 @@ def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         Sample("patroni_postgres_running", "1 if PostgreSQL is running", state == State.RUNNING),
         Sample("patroni_postmaster_start_time", "Start of the postmaster, epoch seconds", _epoch(started)),
         Sample("patroni_primary", "1 if the server is a primary", role == Role.PRIMARY),
-        *_positions(server, role, body),
+        *_positions(server, role, report),
         *([
             Sample("patroni_postgres_streaming", "1 if streaming", replication == "streaming"),
             Sample("patroni_postgres_in_archive_recovery", "1 if in archive recovery", replication == "in archive recovery"),
         ] if server.version else []),
         Sample("patroni_postgres_server_version", "Version of PostgreSQL, 0 if unknown", server.version),
-        Sample("patroni_cluster_unlocked", "1 if the cluster has no leader", "cluster_unlocked" in body),
-        Sample("patroni_failsafe_mode_is_active", "1 if failsafe mode is active", "failsafe_mode_is_active" in body),
+        Sample("patroni_cluster_unlocked", "1 if the cluster has no leader", bool(report.cluster_unlocked)),
+        Sample("patroni_failsafe_mode_is_active", "1 if failsafe mode is active", bool(report.failsafe_mode_is_active)),
         Sample("patroni_failsafe_mode_enabled", "1 if failsafe mode is enabled", snapshot.view.settings.failsafe_mode),
         Sample("patroni_failsafe_member", "1 if listed in the failsafe topology", _failsafe_member(snapshot)),
         Sample("patroni_postgres_timeline", "Timeline, 0 if unknown", server.timeline or 0),
@@ -101,7 +102,7 @@ def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     ]  # fmt: skip
 
 
-def _positions(server: ServerState, role: str, body: Mapping[str, object]) -> list[Sample]:
+def _positions(server: ServerState, role: str, report: MemberReport) -> list[Sample]:
     """Positions in bytes, 0 where they do not apply or are not known."""
     primary, standby = server.phase is Phase.PRIMARY, server.phase is Phase.STANDBY
     received, replayed = server.receive_lsn or server.replay_lsn or 0, server.replay_lsn or 0
@@ -110,8 +111,8 @@ def _positions(server: ServerState, role: str, body: Mapping[str, object]) -> li
                "counter"),
         Sample("patroni_standby_leader", "1 if leader of a standby cluster", role == Role.STANDBY_LEADER),
         Sample("patroni_replica", "1 if the server is a replica", role == Role.REPLICA),
-        Sample("patroni_sync_standby", "1 if a synchronous standby", "sync_standby" in body),
-        Sample("patroni_quorum_standby", "1 if a quorum standby", "quorum_standby" in body),
+        Sample("patroni_sync_standby", "1 if a synchronous standby", bool(report.sync_standby)),
+        Sample("patroni_quorum_standby", "1 if a quorum standby", bool(report.quorum_standby)),
         Sample("patroni_xlog_received_location", "Received position of a standby in bytes", received if standby else 0,
                "counter"),
         Sample("patroni_xlog_replayed_location", "Replayed position of a standby in bytes", replayed if standby else 0,

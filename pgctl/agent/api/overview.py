@@ -16,10 +16,10 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model import event_text, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import member_report
 from pgctl.model.events import Reported
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
@@ -54,9 +54,9 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall) -> 
     found = Reading(snapshot.scope, date, cluster, None, answers, None, snapshot.votes, bool(heard.listening))
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return found
-    others = [each for each in heard.statuses.values() if each.body]
+    others = [each for each in heard.statuses.values() if each.answered]
     late = view.settings.loop_wait
-    outage = others and all(each.dcs_unseen_for > late and "cluster_unlocked" in each.body for each in others)
+    outage = others and all(each.dcs_unseen_for > late and each.report.cluster_unlocked for each in others)
     error = StoreUnreachable(f"{'the members' if outage else view.me} cannot read the DCS", detail=view.dcs_problem)
     return replace(found, cluster=None, last=cluster, store_error=error, votes=(), own_etcd=bool(snapshot.votes))
 
@@ -140,12 +140,11 @@ def _member(
         why = {"problem": status.problem} if status is not None and status.problem else {}
         found |= {"state": health.SILENT, "answers": False, **why}
         return found | ({"silent_s": round(now - heard.silent_since[name])} if name in heard.silent_since else {})
-    if not status.body:
+    if not status.answered:
         return found | {"answers": True, "problem": status.problem}
-    own = json_values.mapping(status.body.get("pgctl")) or {}
-    found |= {key: own[key] for key in ("disk", "wal_kept", "last_backup") if key in own}
-    found["lag_record"] = own.get("lag", [])
-    found |= {"answers": True, "state": status.body.get("replication_state") or status.state, "primary": status.primary}
+    found |= member_report.write_fields(status.report, "disk", "wal_kept", "last_backup")
+    found["lag_record"] = member_report.write_fields(status.report, "lag").get("lag", [])
+    found |= {"answers": True, "state": status.report.replication_state or status.state, "primary": status.primary}
     if listed.get("role") == "leader" and status.state == State.RUNNING and not status.primary:
         found["state"] = "read-only"
     if status.timeline:

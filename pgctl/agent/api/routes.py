@@ -155,12 +155,11 @@ def _json(status: int, value: object) -> Reply:
 
 
 def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    body = api_status.status(snapshot, now)
     try:
-        good = api_health.healthy(request.path, request.query, snapshot, body, now)
+        good = api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery as error:
         return Reply(400, str(error))
-    return _json(200 if good else 503, body)
+    return _json(200 if good else 503, api_status.status(snapshot, now))
 
 
 def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> int:
@@ -239,7 +238,7 @@ def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wal
         return _unread(snapshot)
     member = cluster.member(name)
     status = overview.all_statuses(snapshot, request.heard, now).get(name)
-    why = "is no member" if member is None else "is unreachable" if status is None or not status.body else ""
+    why = "is no member" if member is None else "is unreachable" if status is None or not status.answered else ""
     told = forecast.of_restart(cluster, (member,) if member else (), {name: why} if why else {})
     return _json(200, forecast.document(cluster.scope, told))
 

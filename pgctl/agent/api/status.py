@@ -1,7 +1,4 @@
-"""Documents about this member: the status body that peers and health checks read, and `explain`. Pure.
-
-The status body is Patroni's, and the key `pgctl`, by which another member knows how fresh the answer is.
-"""
+"""What this member says of itself: the report that peers and health checks read, and `explain`. Pure."""
 
 import pgctl
 from pgctl.agent.rulebook import RULES
@@ -17,20 +14,20 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import diagnosis, events, holdups, inspection, partner, sync
+from pgctl.model import events, holdups, partner, sync
 from pgctl.model.cluster import Cluster
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.documents import member as member_document
+from pgctl.model.documents import member_report
+from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import DiskSpace, JobProgress, KeptWal, ProbeTrouble, Replication, Sender, WalPositions
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import SyncMode
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
-from pgctl.rest import schema
 from pgctl.rest.schema import COMPATIBLE_VERSION
 
 UNKNOWN = "unknown"
-_SENDER = ("usename", "application_name", "client_addr", "state", "sync_state", "sync_priority")
 
 
 def known_cluster(snapshot: AgentSnapshot, now: Instant) -> Cluster | None:
@@ -82,95 +79,126 @@ def state(snapshot: AgentSnapshot, now: Instant) -> str:
     return member_key.state(snapshot.view)
 
 
-def summary(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """Returns the beginning of the status body, which is all that a health check depends on."""
-    server = snapshot.view.server
-    body: dict[str, object] = {"state": state(snapshot, now), "role": role(snapshot, now)}
-    if answering(server):
-        body |= _server(server)
-    return body | _cluster(snapshot, now)
+def summary(snapshot: AgentSnapshot, now: Instant) -> MemberReport:
+    """Returns the part of the report that a health check depends on."""
+    view = snapshot.view
+    cluster = known_cluster(snapshot, now)
+    is_standby = view.server.phase is Phase.STANDBY
+    is_listed = cluster is not None and cluster.sync.active and cluster.sync.is_standby(view.me)
+    is_synchronous = is_listed and is_standby and view.settings.synchronous
+    is_quorum = view.settings.synchronous_mode is SyncMode.QUORUM
+    return snapshot.observations._replace(
+        state=state(snapshot, now),
+        role=role(snapshot, now),
+        replication_state=view.server.replication_state if is_standby else None,
+        sync_standby=is_synchronous and not is_quorum,
+        quorum_standby=is_synchronous and is_quorum,
+        pause=view.settings.pause,
+        cluster_unlocked=cluster is None or cluster.leader is None,
+        watchdog_failed=bool(view.host.watchdog_error),
+        failsafe_mode_is_active=failsafe_active(snapshot, now),
+        dcs_last_seen=int(snapshot.cluster_read_wall or 0),
+    )
 
 
 def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, current: bool = False) -> dict[str, object]:
-    """The body of `/patroni` and of every health check.
+    """Returns the body of `/patroni` and of every health check.
 
     `detailed`: for people who look at the cluster. `current`: the WAL positions were read for this answer.
     """
     view, server = snapshot.view, snapshot.view.server
-    body = summary(snapshot, now)
     own = candidates.own_status(view)
-    tags = dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {})
-    if tags:
-        body["tags"] = tags
-    if view.host.site:
-        body["site"] = view.host.site
-    if server.system_identifier:
-        body["database_system_identifier"] = server.system_identifier
-    if server.pending_restart:
-        body["pending_restart"] = True
-        body["pending_restart_reason"] = {
-            change.name: {"old_value": change.old, "new_value": change.new} for change in server.pending_restart
-        }
-    body["patroni"] = {"version": COMPATIBLE_VERSION, "scope": snapshot.scope, "name": view.me}
-    restart = member_document.write_restart(view.host.scheduled_restart)
-    if restart is not None:
-        body["scheduled_restart"] = {key: value for key, value in restart.items() if key != "postmaster_start_time"}
-    ineligible_for = snapshot.promise.unknown_for(view.settings, now) if snapshot.promise is not None else 0.0
-    body["pgctl"] = {
-        "version": pgctl.__version__,
-        "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
-        "rule": snapshot.decision.rule if snapshot.decision else None,
-        **_for_doctor(view),
-        **inspection.to_mapping(snapshot.inspection),
-        **schema.write_wal_end(awaited.own_end(view)),
-        **(schema.write_senders(own.senders) if own.primary else {}),
-        **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
-        **({"final_lsn": True} if own.final else {}),
-        **({"detached": own.detached} if server.phase is Phase.STANDBY else {}),
-        **({"next_record_end": own.next_record_end} if own.next_record_end else {}),
-        **cluster_documents.write_promotion(server.last_promotion),
-        **({"unbound": True} if failsafe.unbound(view, snapshot.promise, now) else {}),
-        **({"replay_delayed": True} if server.apply_delay else {}),
-        **({"checkpointer_busy": True} if first_checkpoint.restartpoint_is_in_the_way(view) else {}),
-        **({"replay_hangs": True} if own.replay_hangs else {}),
-        **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
-        **({"unready_slots": list(own.unready_slots)} if own.unready_slots else {}),
-        **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
-        **({"may_lead_in_s": round(ineligible_for, 3)} if ineligible_for else {}),
-        **(_detail(snapshot, now) if detailed else {}),
-        **({"current_lsn": True} if detailed and current else {}),
-    }
-    return body
+    senders = own.senders if own.primary else None
+    report = summary(snapshot, now)._replace(
+        tags=dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {}),
+        site=view.host.site,
+        database_system_identifier=server.system_identifier or None,
+        pending_restart=bool(server.pending_restart),
+        pending_restart_reason=server.pending_restart,
+        patroni_version=COMPATIBLE_VERSION,
+        scope=snapshot.scope,
+        name=view.me,
+        scheduled_restart=view.host.scheduled_restart,
+        pgctl_version=pgctl.__version__,
+        looked_age_s=round(max(0.0, now - view.now), 3),
+        rule=snapshot.decision.rule if snapshot.decision else None,
+        archive_failure=server.archive_failure,
+        disk=_disk(view),
+        kept_data=tuple(irreversible.left_to_operator(view)),
+        wraparound=server.wraparound,
+        probe=_probe(view),
+        wal_end=awaited.own_end(view),
+        senders=None
+        if senders is None
+        else tuple(Sender(each.application_name, each.state, each.flush_lsn) for each in senders),
+        holdups=holdups.of_server(server),
+        final_lsn=own.final,
+        detached=own.detached if server.phase is Phase.STANDBY else None,
+        next_record_end=own.next_record_end or None,
+        last_promotion=server.last_promotion if server.last_promotion.lines else None,
+        unbound=failsafe.unbound(view, snapshot.promise, now),
+        replay_delayed=bool(server.apply_delay),
+        checkpointer_busy=first_checkpoint.restartpoint_is_in_the_way(view),
+        replay_hangs=own.replay_hangs,
+        withdrawn=own.withdrawn,
+        unready_slots=own.unready_slots,
+        restored_to=_restored_to(view),
+        may_lead_in_s=round(snapshot.promise.unknown_for(view.settings, now), 3) if snapshot.promise is not None else 0.0,
+        current_lsn=detailed and current,
+    )
+    if answering(server):
+        report = _with_server(report, server)
+    return member_report.write(_with_details(report, snapshot, now) if detailed else report)
 
 
-def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """How a standby lagged lately (seconds ago, bytes, seconds), the WAL that slots hold, and the last base backup."""
-    server = snapshot.view.server
-    found: dict[str, object] = {
-        "lag": [
-            [round(each.age), each.size, None if each.seconds is None else round(each.seconds)] for each in snapshot.lag(now)
-        ]
-    }
-    diagnosed = snapshot.inspection.diagnosis
-    found |= diagnosis.to_mapping(diagnosed._replace(quotes=(*snapshot.failures(), *diagnosed.quotes)))
-    if snapshot.view.running is not None:
-        found["job"] = _job(snapshot, now)
-    if server.phase is Phase.PRIMARY and not server.problem and _senders_know_names(server):
-        may_wait = server.commits_wait or server.synchronous_commit not in ("off", "local")
-        found["standbys_needed"] = sync.standbys_needed(server.sync_names) if may_wait else 0
-    if (link := partner.link_of(snapshot.contact, now)) is not None:
-        found["pair"] = partner.write_link(link)
-    if snapshot.alerts is not None:
-        found["alerts"] = snapshot.alerts
-    if snapshot.view.host.memory:
-        found |= {"memory": snapshot.view.host.memory, "overrides": list(server.overrides)}
+def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
+    """Adds the fields that need a query to the server. A standby that has received nothing shows its replayed position."""
+    if server.phase is Phase.PRIMARY:
+        wal = WalPositions(server.lsn or Lsn(0))
+    else:
+        received = server.receive_lsn or server.replay_lsn
+        wal = WalPositions(None, received, server.replay_lsn, server.replay_timestamp, server.replay_paused)
+    return report._replace(
+        postmaster_start_time=server.postmaster.start_time if server.postmaster else None,
+        server_version=server.version,
+        wal=wal,
+        timeline=server.timeline,
+        replication=tuple(Replication._make(getattr(each, name) for name in Replication._fields) for each in server.senders),
+        can_rewind=server.can_rewind,
+    )
+
+
+def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -> MemberReport:
+    view, server = snapshot.view, snapshot.view.server
+    link = partner.link_of(snapshot.contact, now)
+    backup = server.last_backup
+    return report._replace(
+        lag=snapshot.lag(now),
+        errors=(*snapshot.failures(), *(report.errors or ())),
+        job=None if view.running is None else _job(snapshot, now),
+        standbys_needed=_standbys_needed(server),
+        pair=None if link is None else partner.write_link(link),
+        alerts=snapshot.alerts,
+        memory=view.host.memory or None,
+        overrides=server.overrides if view.host.memory else None,
+        wal_kept=_wal_kept(server),
+        last_backup=None if backup is None or backup.fault else backup.ended,
+    )
+
+
+def _wal_kept(server: ServerState) -> KeptWal | None:
     held = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
-    if held and server.lsn:
-        oldest, name = min(held)
-        found["wal_kept"] = {"size": max(0, server.lsn - oldest), "slot": name}
-    if server.last_backup is not None and not server.last_backup.fault:
-        found["last_backup"] = server.last_backup.ended
-    return found
+    if not held or not server.lsn:
+        return None
+    oldest, name = min(held)
+    return KeptWal(max(0, server.lsn - oldest), name)
+
+
+def _standbys_needed(server: ServerState) -> int | None:
+    if server.phase is not Phase.PRIMARY or server.problem or not _senders_know_names(server):
+        return None
+    may_wait = server.commits_wait or server.synchronous_commit not in ("off", "local")
+    return sync.standbys_needed(server.sync_names) if may_wait else 0
 
 
 def _senders_know_names(server: ServerState) -> bool:
@@ -184,69 +212,22 @@ def _restored_to(view: View) -> str:
     return (view.running.job.recovery_target if view.running else None) or view.server.restored_to
 
 
-def _for_doctor(view: View) -> dict[str, object]:
-    """What `pgctl doctor` judges, as far as it is known."""
-    server = view.server
-    found: dict[str, object] = {"can_rewind": server.can_rewind} if answering(server) else {}
-    if server.archive_failure:
-        found["archive_failure"] = server.archive_failure
-    if room := server.disk:
-        data, wal = {"free": room.free, "total": room.total}, {"free": room.wal_free, "total": room.wal_total}
-        for sizes in (data, wal):
-            if (left := exhaustion.full_in(view, wal=sizes is wal)) is not None:
-                sizes["full_in_s"] = round(left)
-        found["disk"] = {"data": data} if data["total"] == wal["total"] else {"data": data, "pg_wal": wal}
-    if copies := irreversible.left_to_operator(view):
-        found["kept_data"] = [{"paths": list(kept.paths), "size": kept.size} for kept in copies]
-    if server.wraparound is not None:
-        found["wraparound"] = {name: value for name, value in server.wraparound._asdict().items() if value != ""}
+def _disk(view: View) -> dict[str, DiskSpace] | None:
+    def space(free: int, total: int, *, wal: bool) -> DiskSpace:
+        left = exhaustion.full_in(view, wal=wal)
+        return DiskSpace(free, total, None if left is None else round(left))
+
+    disk = view.server.disk
+    if not disk:
+        return None
+    data = {"data": space(disk.free, disk.total, wal=False)}
+    return data if disk.total == disk.wal_total else data | {"pg_wal": space(disk.wal_free, disk.wal_total, wal=True)}
+
+
+def _probe(view: View) -> ProbeTrouble | None:
     if failure := serving.reported(view):
-        found["probe"] = {"failure": failure.cause, "why": str(failure), "for_s": round(view.since(failure.since), 3)}
-    elif server.probe.busy:
-        found["probe"] = {"busy": server.probe.busy}
-    return found
-
-
-def _server(server: ServerState) -> dict[str, object]:
-    """The fields that need a query to the server. A standby that has received nothing shows its replayed position."""
-    started = server.postmaster.start_time if server.postmaster else None
-    body: dict[str, object] = {} if started is None else {"postmaster_start_time": started}
-    body["server_version"] = server.version
-    if server.phase is Phase.PRIMARY:
-        body["xlog"] = {"location": server.lsn or 0}
-    else:
-        body["xlog"] = {
-            "received_location": server.receive_lsn or server.replay_lsn,
-            "replayed_location": server.replay_lsn,
-            "replayed_timestamp": server.replay_timestamp,
-            "paused": server.replay_paused,
-        }
-    body["timeline"] = server.timeline
-    if server.phase is Phase.STANDBY and server.replication_state:
-        body["replication_state"] = server.replication_state
-    if server.senders:
-        body["replication"] = [{name: getattr(sender, name) for name in _SENDER} for sender in server.senders]
-    return body
-
-
-def _cluster(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """The fields that come from the DCS. `dcs_last_seen` is calendar time: 0 before the first reading."""
-    view, cluster = snapshot.view, known_cluster(snapshot, now)
-    body: dict[str, object] = {}
-    listed = cluster is not None and cluster.sync.active and cluster.sync.is_standby(view.me)
-    if listed and view.server.phase is Phase.STANDBY and view.settings.synchronous:
-        quorum = view.settings.synchronous_mode is SyncMode.QUORUM
-        body["quorum_standby" if quorum else "sync_standby"] = True
-    if view.settings.pause:
-        body["pause"] = True
-    if cluster is None or cluster.leader is None:
-        body["cluster_unlocked"] = True
-    if view.host.watchdog_error:
-        body["watchdog_failed"] = True
-    if failsafe_active(snapshot, now):
-        body["failsafe_mode_is_active"] = True
-    body["dcs_last_seen"] = int(snapshot.cluster_read_wall or 0)
-    return body
+        return ProbeTrouble(failure.cause, str(failure), round(view.since(failure.since), 3))
+    return ProbeTrouble(busy=view.server.probe.busy) if view.server.probe.busy else None
 
 
 def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
@@ -274,7 +255,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "cycle_age_s": round(max(0.0, now - snapshot.cycle_done_at), 3),
         "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
         "next_look_s": round(max(0.0, decision.wake_at - now), 3) if decision else None,
-        "job": _job(snapshot, now),
+        "job": job._asdict() if (job := _job(snapshot, now)) else None,
         "lease_left_s": round(snapshot.lease.left(now), 3),
         "failsafe": failsafe_active(snapshot, now),
         "leader": snapshot.cluster.leader_name if snapshot.cluster else None,
@@ -321,16 +302,16 @@ def _passed_over(view: View, decision: Decision) -> list[dict[str, str]]:
     ]
 
 
-def _job(snapshot: AgentSnapshot, now: Instant) -> dict[str, object] | None:
+def _job(snapshot: AgentSnapshot, now: Instant) -> JobProgress | None:
     job = snapshot.view.job
     if job is None:
         return None
-    return {
-        "name": job.job.name,
-        "rule": job.job.rule,
-        "for_s": round(max(0.0, now - job.started), 3),
-        "progress": job.message if job.ended else quoting.clean(job.message),
-        "idle_s": round(max(0.0, snapshot.view.now - (job.progressed_at or job.started)), 3),
-        "ended": job.ended,
-        "ok": job.ok,
-    }
+    return JobProgress(
+        name=job.job.name,
+        rule=job.job.rule,
+        for_s=round(max(0.0, now - job.started), 3),
+        progress=job.message if job.ended else quoting.clean(job.message),
+        idle_s=round(max(0.0, snapshot.view.now - (job.progressed_at or job.started)), 3),
+        ended=job.ended,
+        ok=job.ok,
+    )

@@ -13,13 +13,12 @@ from pgctl.ha import superseded
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
-from pgctl.model import inspection as inspections
 from pgctl.model.cluster import Cluster
-from pgctl.model.inspection import Inspection
+from pgctl.model.error_messages import ErrorMessage
 from pgctl.model.member import Member, State
-from pgctl.model.quotes import Quote
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase
-from pgctl.model.trials import Failure
+from pgctl.model.trials import FailedTrial
 from pgctl.postgresql.sql import connection, inspection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
@@ -70,26 +69,26 @@ class Examiner:
         self._reading_log = threading.Lock()
         self._trials = TrialRunner()
         self._soundness = Soundness()
-        self._quotes: tuple[Quote, ...] = ()
-        self._catalogs = Inspection()
+        self._quotes: tuple[ErrorMessage, ...] = ()
+        self._catalogs = MemberReport()
         self._has_tried = False
         self._own_schedule = _Schedule()
         self._login_schedule = _Schedule()
 
-    def findings(self) -> Inspection:
+    def findings(self) -> MemberReport:
         """Returns what the last examinations have found."""
         databases = tuple(self._trials.databases.values())
-        diagnosis = self._soundness.diagnosis
         catalogs = self._catalogs
-        return Inspection(
-            subscriptions=catalogs.subscriptions,
-            collations={name: version for each in (*databases, catalogs) for name, version in each.collations.items()},
-            unlogged_tables=tuple(name for each in databases for name in each.unlogged_tables)[:3],
-            failures=self._trials.failures if self._has_tried else None,
+        return self._soundness.report._replace(
+            async_subscriptions=catalogs.async_subscriptions,
+            collations={
+                name: version for each in (*databases, catalogs) for name, version in (each.collations or {}).items()
+            },
+            unlogged_tables=tuple(name for each in databases for name in each.unlogged_tables or ())[:3],
+            failed_trials=self._trials.failures if self._has_tried else None,
             trials_left=self._trials.left,
             untried_databases=len(self._trials.untried),
-            damaged_pages=diagnosis.damaged_pages,
-            diagnosis=diagnosis._replace(quotes=self._quotes),
+            errors=self._quotes,
         )
 
     def read_log(self, view: View) -> bool:
@@ -107,7 +106,7 @@ class Examiner:
             return
         self._soundness.check_edits(self._services.server, view)
         clock, postmaster = self._services.clock, view.server.postmaster
-        has_new_suspects = not {*self._log.suspect_pages} <= {*self._soundness.diagnosis.damaged_pages}
+        has_new_suspects = not {*self._log.suspect_pages} <= {*(self._soundness.report.damaged_pages or ())}
         occasion = postmaster, _switchover_is_near(view, cluster)
         if everything or self._own_schedule.has_changed(occasion):
             self._trials.request_all(clock.now())
@@ -171,13 +170,11 @@ class Examiner:
         running = (
             member
             for member, answer in zip(others, answers, strict=True)
-            if (answer.reachable if answer.body else member.state == State.RUNNING)
+            if (answer.reachable if answer.answered else member.state == State.RUNNING)
         )
         targets = [target for member in running if (target := upstreams.upstream_of(view, member, slot=False))]
         self._trials.try_logins(instance, targets, rewind=view.server.can_rewind)
-        self._soundness.check_others_pages(
-            instance, (page for each in answers for page in inspections.of(each).damaged_pages)
-        )
+        self._soundness.check_others_pages(instance, (page for each in answers for page in each.report.damaged_pages or ()))
 
 
 def _switchover_is_near(view: View, cluster: Cluster | None) -> bool:
@@ -186,7 +183,7 @@ def _switchover_is_near(view: View, cluster: Cluster | None) -> bool:
     return scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER
 
 
-def _pause(before: Mapping[tuple[str, str], Failure], failed: Mapping[tuple[str, str], Failure]) -> float:
+def _pause(before: Mapping[tuple[str, str], FailedTrial], failed: Mapping[tuple[str, str], FailedTrial]) -> float:
     """Returns the seconds until the next round of logins."""
     if failed.keys() - before.keys():  # a new failure may be that of a server that was just being restarted
         return 0.0

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
-from pgctl.model.diagnosis import Page
-from pgctl.model.quotes import Quote, Subject
+from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.observations import Page
 from pgctl.model.server import Phase
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints
@@ -35,10 +35,10 @@ class LogWatch:
         self._has_own_log = False
         """False until the files have been read once with the present data directory. What they hold then is old."""
         self._read_at = 0.0
-        self._unconfirmed: list[tuple[Quote, float]] = []
+        self._unconfirmed: list[tuple[ErrorMessage, float]] = []
         """The messages of crashes for which there is no other evidence yet, each with a time before it was logged."""
 
-    def poll(self, view: View) -> tuple[Quote, ...]:
+    def poll(self, view: View) -> tuple[ErrorMessage, ...]:
         """Reads what is new in the log, and returns the messages that explain the member's present troubles."""
         instance = self._server.configured()
         server = view.server

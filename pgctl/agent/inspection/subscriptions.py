@@ -3,7 +3,7 @@
 import math
 from collections.abc import Mapping
 
-from pgctl.model.quotes import Subject
+from pgctl.model.error_messages import Subject
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.sql.inspection import Worker
 from pgctl.primitives.errors import ServerError

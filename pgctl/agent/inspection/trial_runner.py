@@ -4,9 +4,9 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server_config import Upstream
-from pgctl.model.trials import Failure, Trial
+from pgctl.model.trials import FailedTrial, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.postgresql.sql.connection import Connection
@@ -27,10 +27,10 @@ class TrialRunner:
     """One thread at a time may run trials. Any thread may read the outcomes, which are replaced as a whole."""
 
     def __init__(self) -> None:
-        self.databases: Mapping[str, Inspection] = {}
+        self.databases: Mapping[str, MemberReport] = {}
         """What was read in each database."""
-        self._of_databases: Mapping[str, tuple[Failure, ...]] = {}
-        self._of_logins: Mapping[tuple[str, str], Failure] = {}
+        self._of_databases: Mapping[str, tuple[FailedTrial, ...]] = {}
+        self._of_logins: Mapping[tuple[str, str], FailedTrial] = {}
         self._tried_at: dict[str, float] = {}
         self._due: set[str] = set()
         self.untried: frozenset[str] = frozenset()
@@ -39,14 +39,14 @@ class TrialRunner:
         """How many databases the present round has yet to visit."""
 
     @property
-    def failures(self) -> tuple[Failure, ...]:
+    def failures(self) -> tuple[FailedTrial, ...]:
         """Returns the failures. A library that several databases lack is there once."""
         local = {(failure.trial, failure.target): failure for each in self._of_databases.values() for failure in each}
         skipped_last = sorted(local.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
         return (*self._of_logins.values(), *skipped_last)[:_MOST_PUBLISHED]
 
     @property
-    def failed_logins(self) -> Mapping[tuple[str, str], Failure]:
+    def failed_logins(self) -> Mapping[tuple[str, str], FailedTrial]:
         """Returns the failures by trial and member."""
         return self._of_logins
 
@@ -97,7 +97,7 @@ class TrialRunner:
 
     def try_logins(self, instance: Instance, upstreams: list[Upstream], *, rewind: bool) -> None:
         """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would."""
-        kinds: dict[str, Callable[[Instance, Upstream], Failure | None]] = {Trial.REPLICATION: trials.try_replication}
+        kinds: dict[str, Callable[[Instance, Upstream], FailedTrial | None]] = {Trial.REPLICATION: trials.try_replication}
         if rewind:
             kinds[Trial.REWIND] = trials.try_rewind
         failures = {}
@@ -119,5 +119,5 @@ class TrialRunner:
         self._of_logins = failures
 
 
-def _cleaned(instance: Instance, failure: Failure) -> Failure:
+def _cleaned(instance: Instance, failure: FailedTrial) -> FailedTrial:
     return failure._replace(message=quoting.clean(failure.message, instance.passwords))

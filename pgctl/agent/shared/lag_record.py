@@ -8,6 +8,7 @@ from collections import deque
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
+from pgctl.model.observations import Lag
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant
 
@@ -20,14 +21,6 @@ class _Sample(NamedTuple):
     at: Instant
     end: int
     replayed: int | None
-
-
-class Lag(NamedTuple):
-    """The lag `age` seconds ago: `size` in bytes, and a lower bound in `seconds`. Both are None if unknown."""
-
-    age: float
-    size: int | None
-    seconds: float | None
 
 
 class LagRecord:

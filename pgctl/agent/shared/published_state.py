@@ -11,16 +11,17 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pgctl.agent.shared.failsafe_promise import SharedPromise
-from pgctl.agent.shared.lag_record import Lag, LagRecord
+from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.tasks import Tasks, TaskState
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import ErrorMessage
 from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import Lag
 from pgctl.model.partner import Contact
-from pgctl.model.quotes import Quote
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
@@ -57,11 +58,11 @@ class AgentSnapshot:
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
     alerts: Mapping[str, object] | None = None
-    inspection: Inspection = Inspection()
+    observations: MemberReport = MemberReport()
     contact: Contact = Contact()
     promoted: bool = False
     tasks: Callable[[], tuple[TaskState, ...]] = lambda: ()
-    failures: Callable[[], tuple[Quote, ...]] = lambda: ()
+    failures: Callable[[], tuple[ErrorMessage, ...]] = lambda: ()
 
 
 class PublishedState:
@@ -110,11 +111,11 @@ class PublishedState:
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
         """What has been heard of the other cluster of a pair."""
-        self.inspection = Inspection()
-        self.renew_inspection: Callable[[], None] = lambda: None
-        """Queries the server for `inspection`, unless that has just been done."""
+        self.observations = MemberReport()
+        self.renew_observations: Callable[[], None] = lambda: None
+        """Queries the server for `observations`, unless that has just been done."""
         self.repeat_trials: Callable[[], None] = lambda: None
-        """Tries again what a change of primary needs, and renews `inspection`, unless that has just been done."""
+        """Tries again what a change of primary needs, and renews `observations`, unless that has just been done."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
@@ -199,7 +200,7 @@ class PublishedState:
             promise=self._promise.read(),
             votes=self.votes,
             alerts=self.alerts,
-            inspection=self.inspection,
+            observations=self.observations,
             contact=self.contact,
             promoted=view_is_older and server.phase is Phase.STANDBY,
         )

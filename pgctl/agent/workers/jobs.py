@@ -17,7 +17,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.quotes import Subject
+from pgctl.model.error_messages import Subject
 from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.threads import Call, Pool

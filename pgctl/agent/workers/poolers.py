@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from pgctl.model.quotes import Subject
+from pgctl.model.error_messages import Subject
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError

@@ -12,7 +12,7 @@ from pgctl.ha.types.jobs import Owns, Stop
 from pgctl.ha.types.view import JobState
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, Postmaster, ServerState
-from pgctl.model.serving import Cause, Failure, ProbeResult
+from pgctl.model.serving import Cause, FailedProbe, ProbeResult
 from pgctl.model.settings import Settings
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
@@ -35,10 +35,10 @@ class Prober:
         self._tasks = tasks
         self._began = Instant(0)
         self._lsn: Lsn | None = None
-        self._logins: tuple[tuple[int, float] | None, LoginProbe, Failure | None] = None, LoginProbe(), None
+        self._logins: tuple[tuple[int, float] | None, LoginProbe, FailedProbe | None] = None, LoginProbe(), None
         """The postmaster of the last login, its outcome, and the failure that it continues."""
-        self._write_error: Failure | None = None
-        self._blocked: Failure | None = None
+        self._write_error: FailedProbe | None = None
+        self._blocked: FailedProbe | None = None
         """What it means if the probe under way does not end."""
 
     def attend(self, server: ServerState, settings: Settings, job: JobState | None) -> ProbeResult:
@@ -63,7 +63,7 @@ class Prober:
             self._began = now
         return found
 
-    def _probe(self, postmaster: Postmaster, last: LoginProbe, failure: Failure | None, *, wal_moves: bool) -> None:
+    def _probe(self, postmaster: Postmaster, last: LoginProbe, failure: FailedProbe | None, *, wal_moves: bool) -> None:
         """WAL that was flushed a moment ago has tested the disk already, so a busy server gets no further write."""
         try:
             instance = self._instance()
@@ -74,19 +74,21 @@ class Prober:
         finally:
             self._blocked = None
 
-    def _write(self, postmaster: Postmaster, directory: Path) -> Failure | None:
+    def _write(self, postmaster: Postmaster, directory: Path) -> FailedProbe | None:
         if not postmasters.is_alive(postmaster):  # the directory may be a job's by now
             return None
-        self._blocked = begun = Failure(Cause.DISK, self._clock.now())
+        self._blocked = begun = FailedProbe(Cause.DISK, self._clock.now())
         error = serving.write(directory)
         return None if error is None else begun._replace(detail=error)
 
-    def _log_in(self, instance: Instance, postmaster: Postmaster, last: LoginProbe, failure: Failure | None) -> LoginProbe:
+    def _log_in(
+        self, instance: Instance, postmaster: Postmaster, last: LoginProbe, failure: FailedProbe | None
+    ) -> LoginProbe:
         since = self._clock.now() if failure is None else failure.since
         # A login has a deadline, but reading the server's address from its files has none.
-        self._blocked = Failure(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
+        self._blocked = FailedProbe(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
         login = serving.log_in(instance, postmaster, since, last)
-        found = None if login.cause is None else Failure(login.cause, since, login.detail)
+        found = None if login.cause is None else FailedProbe(login.cause, since, login.detail)
         self._logins = (postmaster.pid, postmaster.started), login, found
         if (found is None) != (failure is None):
             self._wake()

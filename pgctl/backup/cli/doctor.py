@@ -6,10 +6,11 @@ from pgctl.backup import repository
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.verdict.checks import Check, stored
-from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 
-def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a cluster with neither a repository nor a sign of an archive of its own."""
     postgres = reading.host and reading.host.postgres
     sections = (cluster.settings.postgresql, postgres.local if postgres else {})
@@ -17,10 +18,10 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     archives = any(
         each.get("archive_library") or repository.is_foreign(str(each.get("archive_command") or "")) for each in parameters
     )
-    known = any(own_fields(answer).keys() & {"last_backup", "archive_failure"} for answer in reading.answers)
+    known = any(answer.report.last_backup is not None or answer.report.archive_failure for answer in reading.answers)
     if not (archives or known or repository.in_use(cluster.settings) or cluster.settings.standby_cluster):
         remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
-        yield Fact(f"{cluster.scope} has no backups", "its settings do not archive WAL", remedy)
+        yield Finding(f"{cluster.scope} has no backups", "its settings do not archive WAL", remedy)
 
 
 CHECKS = (

@@ -32,7 +32,7 @@ _IDLE = 20.0
 
 def holds(status: PeerStatus, to: datetime) -> bool:
     """Whether the member has the data of that time, or is recovering to it."""
-    found, _ = json_values.timestamp(json_values.fields(status.body.get("pgctl")).get("restored_to"))
+    found, _ = json_values.timestamp(status.report.restored_to)
     return found == to
 
 
@@ -41,7 +41,7 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, be
 
     `before` is the time of its previous recovery, if this command has asked for another.
     """
-    if not status.body:
+    if not status.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job

@@ -21,7 +21,6 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
 from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
 
@@ -140,8 +139,8 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{cluster.scope} cannot be recovered now", detail=f"{leader.name}: {result.text}")
     (status,) = member_operations.ask_status(context, [leader])
-    disk = json_values.fields(json_values.fields(status.body.get("pgctl")).get("disk"))
-    free = json_values.integer(json_values.fields(disk.get("data")).get("free"))
+    space = (status.report.disk or {}).get("data")
+    free = space.free if space else None
     if free is not None and free < needed:
         raise PgctlError(
             f"the disk of {leader.name} has no space for a base backup beside today's data, which is kept there",

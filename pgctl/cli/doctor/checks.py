@@ -5,11 +5,12 @@ from collections.abc import Callable, Iterable
 from pgctl import features
 from pgctl.cli.doctor import host
 from pgctl.verdict import checks, judge
-from pgctl.verdict.checks import Check, Finding
-from pgctl.verdict.reading import Fact, LocalAgent, Reading, Severity
+from pgctl.verdict.checks import Check
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import LocalAgent, Reading
 
 
-def _local(find: Callable[[LocalAgent, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+def _local(find: Callable[[LocalAgent, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if this host has an agent's configuration."""
     return lambda reading: find(reading.host, reading) if reading.host else ()
 

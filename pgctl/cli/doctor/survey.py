@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.views import without_store
-from pgctl.model import health, inspection
+from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import Seconds
@@ -29,7 +29,7 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
     try:
         cluster = context.with_alarms(context.read_cluster(scope))
         reading = with_answers(context, cluster, trials=trials)
-        slow = {answer.name for answer in reading.answers if inspection.of(answer).trials_under_way}
+        slow = {answer.name for answer in reading.answers if answer.report.trials_under_way}
         if not trials or not slow:
             return reading
         awaited = [member for member in cluster.members if member.name in slow]
@@ -37,7 +37,7 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
         for answer in context.client.after_trials(
             awaited, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
         ):
-            if left := inspection.of(answer).trials_left:  # old outcomes are no good news
+            if left := answer.report.trials_left:  # old outcomes are no good news
                 context.warn(f"{answer.name} has yet to try {left} of its databases; `pgctl doctor` waits for them")
         return read(context, scope, trials=False)
     except StoreUnreachable as error:
@@ -51,7 +51,7 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     answers = context.client.status(
         health.with_silent(cluster), budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )
-    leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
+    leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.answered}
     replaced = {answer.name for answer in answers if answer.other_agent}
     hidden = leader is not None and bool(answered) and leader.name not in answered | replaced
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)

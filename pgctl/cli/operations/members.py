@@ -7,13 +7,13 @@ from typing import Any, NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import api_answers, holdups, quotes
+from pgctl.model import api_answers, holdups
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import Subject
 from pgctl.model.events import Event
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, Failure, PgctlError, StoreUnreachable
@@ -132,7 +132,7 @@ def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[Pee
 def causes(context: CommandContext, members: Sequence[Member]) -> str:
     """Returns what the servers of these members last said of why they do not start or stream, to end a sentence."""
     said = (
-        (status.name, quotes.of(status, Subject.JOB) or quotes.of(status, Subject.SERVER))
+        (status.name, status.report.errors_about(Subject.JOB) or status.report.errors_about(Subject.SERVER))
         for status in ask_status(context, members, schema.DETAILED)
     )
     return "".join(f"; {name} says: {each[-1].message}" for name, each in said if each)

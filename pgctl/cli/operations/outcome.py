@@ -10,11 +10,10 @@ from collections.abc import Collection
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import health, lsn, quotes, sync, sync_eligibility
+from pgctl.model import error_messages, health, lsn, sync, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
@@ -92,7 +91,7 @@ def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
         if is_awaited and _should_stream(now, member) and not _streams(reading, member):
-            said = quotes.of(reading.by_name[member.name], quotes.Subject.SERVER)
+            said = reading.by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
     return "; ".join(late) or None
 
@@ -102,7 +101,7 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     earlier = judge.judge(Reading(before.scope, reading.now, before)).needs_person
     known = {finding.problem for finding in earlier if finding.member not in started}
     findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
-    reporting = {answer.name for answer in reading.answers if answer.body and not _omits_stream(answer)}
+    reporting = {answer.name for answer in reading.answers if answer.answered and not _omits_stream(answer)}
     reporting -= {name for name in reporting if now.upgrade.apart(name)}  # it keeps another major version on purpose
     problems = [each.problem for each in findings if not each.member or each.member in reporting]
     new = [problem for problem in problems if problem not in known]
@@ -110,7 +109,7 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
 
 
 def _answers(reading: Reading, name: str) -> bool:
-    return name in reading.by_name and bool(reading.by_name[name].body)
+    return name in reading.by_name and reading.by_name[name].answered
 
 
 def _should_stream(cluster: Cluster, member: Member) -> bool:
@@ -120,18 +119,18 @@ def _should_stream(cluster: Cluster, member: Member) -> bool:
 
 def _omits_stream(answer: PeerStatus) -> bool:
     """Returns whether a standby may stream without saying so, as under Patroni 3.0.2."""
-    return answer.patroni and not answer.primary and "replication_state" not in answer.body
+    return answer.patroni and not answer.primary and not answer.report.replication_state
 
 
 def _streams(reading: Reading, member: Member) -> bool:
     """Goes by the member's own answer, or else by that of its upstream."""
     own = reading.by_name[member.name]
-    if not own.body:
+    if not own.answered:
         return health.is_streaming(member)
     if not _omits_stream(own):
-        return own.body.get("replication_state") == "streaming"
-    senders = (row for answer in reading.answers for row in json_values.rows(answer.body.get("replication")))
-    receivers = (str(row.get("application_name")) for row in senders if row.get("state") == "streaming")
+        return own.report.replication_state == "streaming"
+    senders = (row for answer in reading.answers for row in answer.report.replication or ())
+    receivers = (row.application_name for row in senders if row.state == "streaming")
     return any(sync.is_shown_as(member.name, receiver) for receiver in receivers)
 
 

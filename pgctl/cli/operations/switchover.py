@@ -161,7 +161,7 @@ def check_request(
     own_words: bool = True,
 ) -> None:
     """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked."""
-    any_answer = any(status.body for status in statuses.values())
+    any_answer = any(status.answered for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
     blockers = failover_checks.rejections(
@@ -229,7 +229,7 @@ def run(
         return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(request.scheduled_at)}")
     if not wait:
         return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
-    silent = {name for name, status in (statuses or {}).items() if not status.body}
+    silent = {name for name, status in (statuses or {}).items() if not status.answered}
     return _follow(context, cluster, request, sent, silent)
 
 
@@ -240,7 +240,7 @@ def _send(
     statuses: Mapping[str, PeerStatus],
     operation: Operation[FailoverRequest, str],
 ) -> SentRequest:
-    answered = {name for name, status in statuses.items() if status.body}
+    answered = {name for name, status in statuses.items() if status.answered}
     if request.restored_to:
         answered = {cluster.leader_name or ""}  # the others would only refuse
     timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)

@@ -6,14 +6,13 @@ from typing import NamedTuple
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import lsn as lsns
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape
 from pgctl.primitives.units import show_bytes, show_count, show_duration
 from pgctl.verdict import judge
-from pgctl.verdict.checks import Finding
+from pgctl.verdict.finding import Finding
 from pgctl.verdict.judge import Level, Verdict
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading
 
 _MOST_FINDINGS = 2
 """More would not fit on a screen of 24 lines."""
@@ -43,13 +42,12 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
         if status is None or not status.state:
             lines.append(MemberLine(row.name, row.role, "unreachable", None, None))
             continue
-        streams = status.body and not row.leader and json_values.text(status.body.get("replication_state"))
-        state = streams or (status.state if status.body and status.state != row.member.state else row.state)
+        streams = not row.leader and status.report.replication_state
+        state = streams or (status.state if status.answered and status.state != row.member.state else row.state)
         known = end and status.replayed is not None and not row.leader
         lag = lsns.lag(end, status.replayed or 0) if known else None
-        record = own_fields(status).get("lag")
-        last = record[-1] if isinstance(record, list) and record and isinstance(record[-1], list) else []
-        seconds = 0.0 if lag == 0 else json_values.seconds(last[-1]) if lag and last else None
+        record = status.report.lag
+        seconds = 0.0 if lag == 0 else record[-1].seconds if lag and record else None
         lines.append(MemberLine(row.name, row.role, state, lag, seconds))
     return tuple(lines)
 

@@ -91,20 +91,20 @@ def report_error(context: CommandContext, error: StoreUnreachable, *warnings: st
 
 def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
     """Returns warnings that say which members answered."""
-    answered = ", ".join(status.name for status in statuses if status.body)
+    answered = ", ".join(status.name for status in statuses if status.answered)
     return (
         f"members asked directly: {answered}" if answered else "members were asked directly, and none answers",
         *(
             f"{status.name} is unreachable ({status.problem}): its row may be out of date"
             for status in statuses
-            if not status.body
+            if not status.answered
         ),
     )
 
 
 def brought_up_to_date(document: Mapping[str, object], statuses: Sequence[PeerStatus]) -> Cluster:
     """Updates the agent's last reading with the members' answers. Only the reading names the synchronous standbys."""
-    heard = {status.name: status for status in statuses if status.body}
+    heard = {status.name: status for status in statuses if status.answered}
     rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
     roles = {name: str(row.get("role")) for name, row in rows.items()}
     leading = [name for name, status in heard.items() if status.primary or status.role == Role.STANDBY_LEADER]
@@ -136,7 +136,7 @@ def _member(name: str, row: Mapping[str, object], status: PeerStatus | None) -> 
     return member._replace(
         role=status.role,
         state=status.state,
-        replication_state=json_values.text(status.body.get("replication_state")),
+        replication_state=status.report.replication_state or None,
         timeline=status.timeline or member.timeline,
         receive_lsn=status.received,
         replay_lsn=status.replayed,

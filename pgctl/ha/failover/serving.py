@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import Lsn
-from pgctl.model.serving import Cause, Failure
+from pgctl.model.serving import Cause, FailedProbe
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
 
@@ -42,12 +42,12 @@ def observe(view: View) -> Serving:
     return last._replace(waiting_since=view.began(last.waiting_since) if waits else None)
 
 
-def failure(view: View) -> Failure | None:
+def failure(view: View) -> FailedProbe | None:
     """Why the server does not serve at present, however short that has been so."""
     probe, known = view.server.probe, view.recall(Serving)
     if not view.settings.primary_probe_timeout:
         return None
-    waiting = None if known.waiting_since is None else Failure(Cause.DISK, known.waiting_since)
+    waiting = None if known.waiting_since is None else FailedProbe(Cause.DISK, known.waiting_since)
     disk = min(filter(None, (probe.write, waiting)), key=lambda each: each.since, default=None)
     if disk is not None and view.since(since := max(disk.since, known.moved_at)) >= STALLED:
         return disk._replace(since=since)
@@ -55,7 +55,7 @@ def failure(view: View) -> Failure | None:
     return probe.login if probe.write is None or view.since(probe.write.since) < STALLED else None
 
 
-def reported(view: View) -> Failure | None:
+def reported(view: View) -> FailedProbe | None:
     """The failure, once it has lasted long enough to keep clients away and to tell people."""
     found = failure(view)
     return found if found is not None and view.since(found.since) >= view.settings.probe_interval else None

@@ -41,9 +41,9 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         timeline=json_values.timeline(document.get("timeline")),
         replication_state=json_values.text(document.get("replication_state")),
         tags=tags.read(json_values.fields(document.get("tags"))),
-        pending_restart_reason=_read_reasons(document.get("pending_restart_reason")),
+        pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
         failed_start=_read_failure(own.get("failed_start")),
-        scheduled_restart=_read_restart(document.get("scheduled_restart")),
+        scheduled_restart=read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
         delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
         replay_hangs=json_values.flag(own.get("replay_hangs")),
@@ -119,7 +119,7 @@ def _write_ours(member: Member) -> dict[str, object]:
 
 def _read_failure(value: object) -> FailedStart | None:
     found = json_values.fields(value)
-    changes = _read_reasons(found.get("parameters"))
+    changes = read_reasons(found.get("parameters"))
     return FailedStart(changes, _shown(found.get("reason"))) if changes else None
 
 
@@ -164,7 +164,7 @@ def _from_kwargs(value: object) -> str | None:
     return addresses.postgres_url(host, port or 5432) if host else None
 
 
-def _read_reasons(value: object) -> tuple[PendingParameter, ...]:
+def read_reasons(value: object) -> tuple[PendingParameter, ...]:
     reasons = (
         PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")), change.get("waits") is True)
         for name, change in json_values.fields(value).items()
@@ -184,7 +184,7 @@ def _shown(value: object) -> str:
     return value if isinstance(value, str) else "" if value is None else json_values.dump(value)
 
 
-def _read_restart(value: object) -> ScheduledRestart | None:
+def read_restart(value: object) -> ScheduledRestart | None:
     document = json_values.fields(value)
     schedule = json_values.text(document.get("schedule"))
     if schedule is None:

@@ -14,8 +14,9 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha import superseded
 from pgctl.ha.types.view import View
-from pgctl.model import inspection, partner
+from pgctl.model import partner
 from pgctl.model.backup import BackupState
+from pgctl.model.documents import member_report
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
 from pgctl.model.partner import Contact, Report
@@ -54,7 +55,7 @@ def report_now(services: SharedServices, view: View, pair: Pair) -> Report:
         with suppress(ServerError):
             view = replace(view, server=view.server.at(services.server.positions(_POSITIONS_WITHIN)))
     report = reports.own_report(view, pair, services.published_state.read().scope)
-    report = report._replace(findings=inspection.to_mapping(services.published_state.inspection))
+    report = report._replace(findings=member_report.write_own(services.published_state.observations))
     last = services.published_state.contact.own
     return report._replace(lag=last.lag if last is not None and report.accepts_writes else None)
 

@@ -6,11 +6,11 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.replication import remote_primary
-from pgctl.model import hazards, inspection
+from pgctl.model import hazards
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
-from pgctl.model.inspection import Inspection
 from pgctl.model.lsn import Lsn
+from pgctl.model.member_report import MemberReport
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
@@ -62,13 +62,12 @@ def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str 
     """
     published = services.published_state
     published.repeat_trials()
-    findings = {"pgctl": inspection.to_mapping(published.inspection)}
-    own = PeerStatus(services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", body=findings)
+    own = PeerStatus(services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", report=published.observations)
     try:
-        recorded = Inspection(collations=_recorded_collations(services.server.configured()), failures=())
+        recorded = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())
     except ServerError as error:
         return f"could not read its catalogs ({error.message})", hazards.losses(own)
-    remote = PeerStatus(remote_primary.NAME, True, body={"pgctl": inspection.to_mapping(recorded)})
+    remote = PeerStatus(remote_primary.NAME, True, report=recorded)
     return hazards.of_promotion(cluster, own, remote) or hazards.untried(own), hazards.losses(own)
 
 

@@ -8,8 +8,8 @@ it is about WAL and replication or is the last word of a process whose end the p
 import re
 from collections.abc import Iterator, Sequence
 
-from pgctl.model.diagnosis import Page
-from pgctl.model.quotes import Quote, Subject
+from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.observations import Page
 from pgctl.postgresql import data_check
 from pgctl.postgresql.messages.entries import OUTPUT, Entry
 from pgctl.postgresql.messages.language import Language
@@ -56,7 +56,7 @@ _TOGETHER = 4.0
 """Seconds. Messages that were last repeated so close to each other belong to one attempt."""
 
 
-def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Quote]:
+def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[ErrorMessage]:
     """Yields a quote, without its times, for each entry that is a complaint of the server itself."""
     ended = _ended_processes(entries)
     output: list[str] = []
@@ -71,7 +71,7 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Quot
                 output = []
             hint = "" if entry.of_session else entry.hint
             message = quoting.clean(f"{entry.severity}: {entry.message}", secrets)
-            yield Quote(subject, message, quoting.clean(detail, secrets), quoting.clean(hint, secrets))
+            yield ErrorMessage(subject, message, quoting.clean(detail, secrets), quoting.clean(hint, secrets))
 
 
 def of_start(entries: Sequence[Entry], postmaster: int = 0) -> list[Entry]:
@@ -162,11 +162,11 @@ class Tally:
     """Counts the repetitions of messages. Two that differ only in numbers, such as a pid or an LSN, are the same."""
 
     def __init__(self) -> None:
-        self._quotes: dict[tuple[str, str], Quote] = {}
+        self._quotes: dict[tuple[str, str], ErrorMessage] = {}
 
-    def add(self, quote: Quote, now: float) -> None:
+    def add(self, quote: ErrorMessage, now: float) -> None:
         key = quote.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", quote.message)
-        known = self._quotes.pop(key, Quote(first=now, times=0))
+        known = self._quotes.pop(key, ErrorMessage(first=now, times=0))
         self._quotes[key] = quote._replace(
             detail=quote.detail or known.detail, first=known.first, last=now, times=known.times + 1
         )
@@ -177,7 +177,7 @@ class Tally:
         """Forgets the messages about a subject that have not been repeated since then."""
         self._quotes = {key: each for key, each in self._quotes.items() if each.subject != subject or each.last >= before}
 
-    def latest(self, subject: Subject) -> tuple[Quote, ...]:
+    def latest(self, subject: Subject) -> tuple[ErrorMessage, ...]:
         """Returns the most severe messages of the last attempt, in the order of the log."""
         about = [quote for quote in self._quotes.values() if quote.subject == subject]
         recent = [quote for quote in about if about[-1].last - quote.last <= _TOGETHER]

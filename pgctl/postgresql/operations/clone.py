@@ -15,7 +15,7 @@ from pathlib import Path
 
 from pgctl.config.sections import Credentials
 from pgctl.model import clone_plan
-from pgctl.model.quotes import Subject
+from pgctl.model.error_messages import Subject
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo, files, programs, run, version
 from pgctl.postgresql import options as pg_options

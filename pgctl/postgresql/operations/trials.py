@@ -9,9 +9,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from pgctl.model import own_sessions
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server_config import Upstream
-from pgctl.model.trials import Failure, Trial
+from pgctl.model.trials import FailedTrial, Trial
 from pgctl.postgresql import version
 from pgctl.postgresql.config import requirements
 from pgctl.postgresql.instance import Instance
@@ -42,7 +42,7 @@ _EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname
 
 def try_database(
     instance: Instance, name: str, session: Connection | None = None
-) -> tuple[Inspection | None, tuple[Failure, ...]]:
+) -> tuple[MemberReport | None, tuple[FailedTrial, ...]]:
     """Opens a session in a database, unless the caller has just done so.
 
     Returns what `inspection.read_database` reads, if it could, and the failures.
@@ -60,10 +60,10 @@ def try_database(
         if error.sqlstate.startswith(_PASSING):
             raise
         trial = Trial.SKIPPED if error.sqlstate.startswith(_OF_OWN_SESSION) else Trial.DATABASE
-        return None, (Failure(trial, name, _said(error), error.sqlstate),)
+        return None, (FailedTrial(trial, name, _said(error), error.sqlstate),)
 
 
-def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[Failure]:
+def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[FailedTrial]:
     libraries = [str(name) for (name,) in conn.rows(_LIBRARIES, None, deadline)]
     if not libraries:
         return
@@ -73,23 +73,23 @@ def _missing_libraries(instance: Instance, conn: Connection, database: str, dead
         name = library.removeprefix("$libdir/") if searches_path and library.count("/") == 1 else library
         if not requirements.is_installed(name, path.split(":"), library_dir):
             place = Path(library.replace("$libdir", library_dir)) if "/" in name else f"{name} in {path}"
-            yield Failure(Trial.LIBRARY, library, f'the database "{database}" needs it, and there is no file {place}')
+            yield FailedTrial(Trial.LIBRARY, library, f'the database "{database}" needs it, and there is no file {place}')
 
 
-def try_replication(instance: Instance, upstream: Upstream) -> Failure | None:
+def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | None:
     """Opens a replication connection to another member, and closes it at once."""
     try:
         connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
     except ServerError as error:
         if not _is_failure(error, upstream) and _sqlstate(error) != _TOO_MANY_CONNECTIONS:  # here: no free WAL sender
             raise
-        return Failure(
+        return FailedTrial(
             Trial.REPLICATION, upstream.name, _said(error), _sqlstate(error), instance.section.replication.username
         )
     return None
 
 
-def try_rewind(instance: Instance, upstream: Upstream) -> Failure | None:
+def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
     """Logs in to another member as pg_rewind would, and checks the privileges that it needs.
 
     Only a superuser can keep a login trigger from firing. For another role it fires, and is not allowed to write.
@@ -108,7 +108,7 @@ def try_rewind(instance: Instance, upstream: Upstream) -> Failure | None:
         if not _is_failure(error, upstream):
             raise
         hint = "" if _sqlstate(error) else error.hint
-        return Failure(Trial.REWIND, upstream.name, _said(error), _sqlstate(error), role.username, hint)
+        return FailedTrial(Trial.REWIND, upstream.name, _said(error), _sqlstate(error), role.username, hint)
     return None
 
 

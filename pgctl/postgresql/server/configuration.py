@@ -10,8 +10,8 @@ from pathlib import Path
 
 from pgctl.config import machine
 from pgctl.model import memory_limits
+from pgctl.model.error_messages import Subject
 from pgctl.model.member import RejectedParameter, nothing
-from pgctl.model.quotes import Subject
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options

@@ -5,8 +5,8 @@ No cycle does that: DROP SUBSCRIPTION locks pg_subscription for as long as it wa
 
 from typing import NamedTuple
 
-from pgctl.model.diagnosis import ChecksumFailures, Limit
-from pgctl.model.inspection import Inspection, Subscription
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import ChecksumFailures, Limit, Subscription
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
 
@@ -104,17 +104,21 @@ def databases(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     return tuple(name for (name,) in conn.rows(_DATABASES_TO_INSPECT, None, deadline))
 
 
-def read_database(conn: Connection, deadline: Instant) -> Inspection:
+def read_database(conn: Connection, deadline: Instant) -> MemberReport:
     """What only a session in that database sees: the collations that its indexes name, and its first unlogged tables.
 
     Raises ServerError.
     """
     collations = {name: version for name, version in conn.rows(_INDEXED_COLLATIONS, None, deadline) if version}
-    return Inspection(collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED, None, deadline)))
+    return MemberReport(
+        collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED, None, deadline))
+    )
 
 
-def read(conn: Connection, deadline: Instant) -> Inspection:
+def read(conn: Connection, deadline: Instant) -> MemberReport:
     """A locale without a version, such as C, sorts alike everywhere. Raises ServerError."""
     versions = conn.rows(_COLLATIONS if conn.server_version >= 150000 else _COLLATIONS_BEFORE_15, None, deadline)
     subscriptions = tuple(Subscription(*row) for row in conn.rows(_SUBSCRIPTIONS, None, deadline))
-    return Inspection(subscriptions, {locale: version for locale, version in versions if version})
+    return MemberReport(
+        async_subscriptions=subscriptions, collations={locale: version for locale, version in versions if version}
+    )

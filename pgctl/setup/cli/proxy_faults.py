@@ -11,20 +11,20 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.setup.proxy import access
+from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.proxies import STATUS
-from pgctl.verdict.reading import Fact, Severity
 
 _ANSWER_WITHIN = 3.0
 
 
-def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
+def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
     """`name` is this host's member."""
     if cluster.settings.proxy is not None:
         yield from of_settings(cluster.settings.proxy, cluster)
         yield from of_connections(postgres, cluster, name)
 
 
-def of_connections(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
+def of_connections(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
     """Yields the connections that fail. Without a leader nothing is tried: another check reports that."""
     proxy = cluster.settings.proxy
     if proxy is None or cluster.leader_name not in proxy.hosts or cluster.settings.standby_cluster:
@@ -40,16 +40,16 @@ def of_connections(postgres: PostgresSection, cluster: Cluster, name: str) -> It
         yield from _through(proxy.virtual_address, login, proxy, "")
     # pg_hba admits a superuser without a certificate only from its own host, so each host tries its own pooler to the end.
     if proxy.pooler and name in proxy.hosts and (why := _failure("127.0.0.1", POOLER_PORT, login, writes=True)):
-        yield Fact(f"the pooler of {name} does not lead to the primary", why, "journalctl -u pgctl-pgbouncer", name)
+        yield Finding(f"the pooler of {name} does not lead to the primary", why, "journalctl -u pgctl-pgbouncer", name)
 
 
-def of_settings(proxy: Proxy, cluster: Cluster) -> Iterator[Fact]:
+def of_settings(proxy: Proxy, cluster: Cluster) -> Iterator[Finding]:
     """What the settings alone show. Pure."""
     stored = cluster.config or {}
     if _pooling(access.with_proxy(stored, proxy, proxy)) != _pooling(stored):
         evidence = f"postgresql.poolers names each, and pg_hba begins with a line for {access.POOLER_SOURCE}"
         problem = "the cluster's settings do not match its poolers"
-        yield Fact(problem, f"expected with proxy.pooler: {evidence}", "pgctl setup --proxy", severity=Severity.WARNING)
+        yield Finding(problem, f"expected with proxy.pooler: {evidence}", "pgctl setup --proxy", severity=Severity.WARNING)
 
 
 def _pooling(config: Mapping[str, object]) -> tuple[set[str], bool]:
@@ -59,7 +59,7 @@ def _pooling(config: Mapping[str, object]) -> tuple[set[str], bool]:
     )
 
 
-def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[Fact]:
+def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[Finding]:
     """Yields the first failure at one address. Certificates have only the addresses that clients are given."""
     if address not in proxy.entries:
         login = _changed(login, sslmode="verify-ca")
@@ -69,7 +69,7 @@ def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[
     for port, goal in ports.items():
         if why := _failure(address, port, login, writes=port == WRITE_PORT, console=port == POOLER_PORT):
             remedy = f"run `{STATUS}` on {member or 'each host'}. Port {MEMBER_PORT} must be open between the hosts"
-            yield Fact(f"{addresses.join(address, port)} does not lead to {goal}", why, remedy, member)
+            yield Finding(f"{addresses.join(address, port)} does not lead to {goal}", why, remedy, member)
             return
 
 

@@ -41,7 +41,7 @@ class Rotation:
         self.members = {str(each.name): each for each in _of_both_sites(self.cluster)}
         _check(self.cluster, secret)
         for status in member_operations.ask_status(context, tuple(self.members.values())):
-            if not status.body:
+            if not status.answered:
                 hint = _LOST.format(status.name)
                 why = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
                 raise RequestRefused(f"{status.name} is unreachable", detail=why, hint=hint)

@@ -11,8 +11,7 @@ from typing import NamedTuple
 from pgctl.upgrade.cli import databases, hosts
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import KINDS, Way
-from pgctl.verdict.checks import Finding, finding
-from pgctl.verdict.reading import Fact, Severity
+from pgctl.verdict.finding import Finding, Severity
 
 
 class Obstacle(NamedTuple):
@@ -27,7 +26,7 @@ class Obstacle(NamedTuple):
 
     def as_mapping(self) -> dict[str, object]:
         """The object in JSON and YAML."""
-        fields = {name: value for name, value in self.finding._asdict().items() if name != "cause"}  # no server is quoted
+        fields = {name: value for name, value in self.finding.to_mapping().items() if name != "cause"}  # no server is quoted
         return {**fields, "way": self.way}
 
 
@@ -36,16 +35,16 @@ class Check(NamedTuple):
     severity: Severity
     way: Way
     risk: str
-    find: Callable[[Reading], Iterable[Fact]]
+    find: Callable[[Reading], Iterable[Finding]]
 
 
-def _standby_cluster(reading: Reading) -> Iterable[Fact]:
+def _standby_cluster(reading: Reading) -> Iterable[Finding]:
     if reading.partner:
         remedy = (
             "run `pgctl unpair` here and `pgctl leave` on each of its hosts. After the upgrade "
             "`pgctl token new --standby-cluster` prints the command that makes it again"
         )
-        yield Fact(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
+        yield Finding(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
 
 
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
@@ -106,9 +105,9 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
         for kind in KINDS
     )  # fmt: skip
     found = [
-        Obstacle(finding(fact, check.id, check.severity, check.risk), check.way)
+        Obstacle(finding.of_check(check.id, check.severity, check.risk), check.way)
         for check in (*CHECKS, *kinds)
-        for fact in check.find(reading)
+        for finding in check.find(reading)
     ]
     return tuple(sorted(found, key=lambda each: not each.stops))
 

@@ -26,7 +26,7 @@ from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
 from pgctl.upgrade.operations import RollBack, Upgrade
-from pgctl.verdict.checks import Finding
+from pgctl.verdict.finding import PUBLISHED_FIELDS
 
 _OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
 
@@ -228,8 +228,8 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
 def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
     installed = minor.read_installed(context, cluster, login)
     plan = minor.make_plan(cluster, installed)
-    for fact in host_checks.plugins(cluster.scope, installed.hosts):
-        plan = plan._replace(blockers=(*plan.blockers, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
+    for finding in host_checks.plugins(cluster.scope, installed.hosts):
+        plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
     etcd_hosts, done = etcd.read(context, cluster), minor.is_done(installed)
     plan = minor.Plan((), ()) if done else plan
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
@@ -269,7 +269,7 @@ def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
     if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _FEW_STATEMENTS:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
-    columns = [name for name in Finding._fields if name != "cause"]  # no server has said anything about these
+    columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # no server has said anything about these
     rows = tuple((*(str(getattr(each.finding, name)) for name in columns), str(each.way)) for each in found)
     return CommandOutput(
         tuple(lines),

@@ -7,7 +7,7 @@ from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.objects import KEEPS_REPLICATION, KEPT_KEY, KINDS, Fix, Kind, listed
-from pgctl.verdict.reading import Fact
+from pgctl.verdict.finding import Finding
 
 _CHECKS_GENERATED = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""
@@ -75,14 +75,14 @@ def _rows(kind: Kind, reading: Reading, database: Database) -> tuple[Row, ...]:
     return tuple(row for row in database.rows(kind.id) if kind.counts(running, reading.to, row.detail))
 
 
-def objects(kind: Kind, reading: Reading) -> Iterator[Fact]:
+def objects(kind: Kind, reading: Reading) -> Iterator[Finding]:
     """One finding for each database that has objects of that kind."""
     for database in reading.databases:
         if rows := _rows(kind, reading, database):
             evidence = listed([f"{name} ({detail})" if detail else name for name, detail in rows])
             fix = kind.fix(*rows[0])
             remedy = kind.remedy.format(reading.query(database.name, fix.statement)) + fix.caveat()
-            yield Fact(f"{database.name} has {kind.what}", evidence, remedy)
+            yield Finding(f"{database.name} has {kind.what}", evidence, remedy)
 
 
 def fixes(reading: Reading, database: Database) -> tuple[Fix, ...]:
@@ -105,17 +105,17 @@ def script(reading: Reading) -> Iterator[str]:
             yield from ("", *(f"-- {line}" for line in comment.splitlines()))  # a name may have a line break too
 
 
-def identity(reading: Reading) -> Iterator[Fact]:
+def identity(reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
         keyless, plain, generated = _tables(reading, database)
         if plain:
-            yield Fact(
+            yield Finding(
                 f"{show_count(len(plain), 'table')} of {database.name} {_has(plain)} no replica identity",
                 listed(list(plain)),
                 f"add a primary key, or, for each: {_command(reading, database, next(_identities(reading, database)))}",
             )
         if needing := keyless | generated:
-            yield Fact(
+            yield Finding(
                 f"{show_count(len(needing), 'table')} of {database.name} {_has(needing)} to be identified by a key",
                 listed([f"{name} ({detail or 'generated columns'})" for name, detail in needing.items()]),
                 "for each, with a key that is not deferrable: "
@@ -123,44 +123,44 @@ def identity(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def generated_keys(reading: Reading) -> Iterator[Fact]:
+def generated_keys(reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
         if tables := database.rows("generated-keys"):
-            yield Fact(
+            yield Finding(
                 f"{database.name} has tables with generated columns in their keys",
                 listed([f"{name} ({columns})" for name, columns in tables]),
                 f"for each, another key: {_command(reading, database, next(_other_keys(reading, database)))}",
             )
 
 
-def limits(reading: Reading) -> Iterator[Fact]:
+def limits(reading: Reading) -> Iterator[Finding]:
     """Reports limits that are too low. It checks one server, because the other has the same parameters."""
     needed = max(1, sum(bool(each.rows("followed")) for each in reading.databases))
     short = {name: taken + needed for name, (value, taken) in reading.limits.items() if value < taken + needed}
     if short:
         words = [word for name, value in short.items() for word in ("-p", f"{name}={value}")]
-        yield Fact(
+        yield Finding(
             f"{show_count(needed, 'database')} cannot be followed at the same time",
             ", ".join(f"{name} is {reading.limits[name][0]}, and {value} are needed" for name, value in short.items()),
             f"{reading.command('edit-config', *words)}, then {reading.command('restart', '--pending')}",
         )
 
 
-def collations(reading: Reading) -> Iterator[Fact]:
+def collations(reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
         own, others, name = database.rows("database-collation"), database.rows("collations"), quoted(database.name)
         if not own and not others:
             continue
         refresh = [f"ALTER DATABASE {name} REFRESH COLLATION VERSION"] if own else []
         refresh += [f"ALTER COLLATION {others[0].name} REFRESH VERSION"] if others else []
-        yield Fact(
+        yield Finding(
             f"text in {database.name} sorts differently than when its indexes were built",
             listed([f"{each.name}: {each.detail}" for each in (*own, *others)]),
             f"{reading.query(database.name, f'REINDEX DATABASE {name}')}, then {' and, for each, '.join(refresh)}",
         )
 
 
-def dropped_slots(reading: Reading) -> Iterator[Fact]:
+def dropped_slots(reading: Reading) -> Iterator[Finding]:
     """Reports logical slots that pg_upgrade would carry over, and that the agents would then drop."""
     for database in reading.databases if reading.running // 10000 >= KEEPS_REPLICATION else ():
         for slot in database.rows("logical-slot"):
@@ -168,35 +168,37 @@ def dropped_slots(reading: Reading) -> Iterator[Fact]:
                 kind = {"type": "logical", "database": database.name, "plugin": slot.detail.partition(",")[0]}
                 words = [word for key, value in kind.items() for word in ("-s", f"slots.{slot.name}.{key}={value}")]
                 problem = f"the logical slot {slot.name} is in no setting"
-                yield Fact(problem, f"{slot.detail}, in {database.name}", reading.command("edit-config", *words))
+                yield Finding(problem, f"{slot.detail}, in {database.name}", reading.command("edit-config", *words))
 
 
-def physical_slots(reading: Reading) -> Iterator[Fact]:
+def physical_slots(reading: Reading) -> Iterator[Finding]:
     if reading.slots:
         remedy = "these programs must begin again afterwards; a WAL backup needs a new base backup"
-        yield Fact(
+        yield Finding(
             f"programs other than members receive WAL through {show_count(len(reading.slots), 'slot')}",
             listed(reading.slots),
             remedy,
         )
 
 
-def not_read(reading: Reading) -> Iterator[Fact]:
+def not_read(reading: Reading) -> Iterator[Finding]:
     for each in reading.databases:
         if each.problem:
-            yield Fact(f"{each.name} was not checked", each.problem, "log in as a superuser: -U, PGPASSFILE")
+            yield Finding(f"{each.name} was not checked", each.problem, "log in as a superuser: -U, PGPASSFILE")
 
 
-def closed(reading: Reading) -> Iterator[Fact]:
+def closed(reading: Reading) -> Iterator[Finding]:
     if reading.closed:
         sql = f"ALTER DATABASE {quoted(reading.closed[0])} ALLOW_CONNECTIONS true"
-        yield Fact("there are databases that accept no connections", listed(reading.closed), reading.query("postgres", sql))
+        yield Finding(
+            "there are databases that accept no connections", listed(reading.closed), reading.query("postgres", sql)
+        )
 
 
-def wal_level(reading: Reading) -> Iterator[Fact]:
+def wal_level(reading: Reading) -> Iterator[Finding]:
     if reading.wal_level != "logical":
         change = reading.command("edit-config", "-p", "wal_level=logical")
-        yield Fact(
+        yield Finding(
             "the WAL lacks what logical replication needs",
             f"wal_level is {reading.wal_level}",
             f"{change}, then {reading.command('restart', '--pending')}",

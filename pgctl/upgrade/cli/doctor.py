@@ -7,30 +7,31 @@ from pgctl.model import upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import Step
 from pgctl.verdict.checks import Check, stored
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 
 
-def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a rollback path that was requested with a live upgrade, and does not work."""
     plan = cluster.upgrade
     if plan.fault and plan.back_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
-        yield Fact(
+        yield Finding(
             problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
         )
 
 
-def under_way(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports an upgrade that has not ended, or whose new primary is lost."""
     plan, note = cluster.upgrade, upgrade_status.note(cluster)
     if note is None:
         return
     if upgrade_status.lost_primary(cluster) is not None:
         remedy = f"start {plan.first} again, or roll back with `{reading.command('upgrade', '--back')}`"
-        yield Fact(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.first, Severity.ERROR)
+        yield Finding(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.first, Severity.ERROR)
     else:
         cancel = f", or cancel it with `{reading.command('upgrade', '--cancel')}`" if plan.revocable else ""
         remedy = f"wait until it has ended{cancel}"
-        yield Fact(f"the change to PostgreSQL {plan.to} has not ended", note, remedy)
+        yield Finding(f"the change to PostgreSQL {plan.to} has not ended", note, remedy)
 
 
 CHECKS = (

@@ -11,7 +11,7 @@ from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.objects import listed
-from pgctl.verdict.reading import Fact
+from pgctl.verdict.finding import Finding
 
 IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""
@@ -20,23 +20,23 @@ _ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of t
 _IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
 
 
-def unreachable(reading: Reading) -> Iterator[Fact]:
+def unreachable(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.hosts.items():
         if isinstance(host, str):
-            yield Fact(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
+            yield Finding(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
 
 
-def earlier_agents(reading: Reading) -> Iterator[Fact]:
+def earlier_agents(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.format < FORMAT:
             remedy = f"install this release on its host, then {reading.command('upgrade')}"
-            yield Fact(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
+            yield Finding(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
 
 
-def binaries(reading: Reading) -> Iterator[Fact]:
+def binaries(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.hosts.items():
         if not isinstance(host, str) and not host.bin_dir:
-            yield Fact(
+            yield Finding(
                 f"{name} has no binaries of PostgreSQL {reading.to}",
                 f"looked in {', '.join(host.looked_in)}",
                 _IN_PODS if reading.in_pods else _ON_HOSTS,
@@ -44,10 +44,10 @@ def binaries(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def pgbackrest(reading: Reading) -> Iterator[Fact]:
+def pgbackrest(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.pgbackrest and (needed := backup.pgbackrest_needed(host.pgbackrest, reading.to)):
-            yield Fact(
+            yield Finding(
                 f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
                 f"it has version {host.pgbackrest}, and archive_command calls it",
                 f"install pgBackRest {needed} or later on every member, as from postgresql.org",
@@ -55,13 +55,13 @@ def pgbackrest(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def apart(reading: Reading) -> Iterator[Fact]:
+def apart(reading: Reading) -> Iterator[Finding]:
     found: dict[int, list[str]] = {}
     for name, host in reading.equipped.items():
         found.setdefault(host.version, []).append(name)
     if len(found) > 1:
         evidence = "; ".join(f"{show_version(number)} on {', '.join(names)}" for number, names in sorted(found.items()))
-        yield Fact(
+        yield Finding(
             f"the binaries of PostgreSQL {reading.to} have different versions", evidence, "install the newest everywhere"
         )
 
@@ -75,12 +75,12 @@ def _used_extensions(reading: Reading) -> dict[str, dict[str, list[str]]]:
     return used
 
 
-def extensions(reading: Reading) -> Iterator[Fact]:
+def extensions(reading: Reading) -> Iterator[Finding]:
     for extension, by_version in _used_extensions(reading).items():
         lacking = [name for name, host in reading.equipped.items() if extension not in host.extensions]
         if lacking:
             where = sorted({database for names in by_version.values() for database in names})
-            yield Fact(
+            yield Finding(
                 f"the extension {extension} is not there for PostgreSQL {reading.to}",
                 f"it is missing on {', '.join(lacking)}, and used in {listed(where)}",
                 f"install it there for PostgreSQL {reading.to}, or drop it: "
@@ -88,20 +88,20 @@ def extensions(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def extension_versions(reading: Reading) -> Iterator[Fact]:
+def extension_versions(reading: Reading) -> Iterator[Finding]:
     changed = []
     for extension, by_version in _used_extensions(reading).items():
         new = sorted({host.extensions[extension] for host in reading.equipped.values() if extension in host.extensions})
         changed += [f"{extension} {old} -> {', '.join(new)}" for old in by_version if new and new != [old]]
     if changed:
-        yield Fact(
+        yield Finding(
             f"{show_count(len(changed), 'extension')} will have another version",
             listed(changed),
             "afterwards, in each database that uses it: ALTER EXTENSION ... UPDATE",
         )
 
 
-def parameters(reading: Reading) -> Iterator[Fact]:
+def parameters(reading: Reading) -> Iterator[Finding]:
     found: dict[tuple[str, str], list[str]] = {}
     for name, host in reading.equipped.items():
         for each in host.rejected:
@@ -109,26 +109,26 @@ def parameters(reading: Reading) -> Iterator[Fact]:
                 continue
             found.setdefault((each.name, each.reason), []).append(name)
     for (parameter, reason), names in found.items():
-        yield Fact(
+        yield Finding(
             f"PostgreSQL {reading.to} does not accept the parameter {parameter}",
             f"{reason} (on {', '.join(names)})",
             f"{reading.command('edit-config', '-p', f'{parameter}=null')}; or in the host's own files",
         )
 
 
-def halved_locks(reading: Reading) -> Iterator[Fact]:
+def halved_locks(reading: Reading) -> Iterator[Finding]:
     """PostgreSQL 19 sizes its lock table differently, and has doubled the default for that. Source: its release notes."""
     name = "max_locks_per_transaction"
     value = json_values.integer(reading.parameters.get(name))
     if value and reading.running // 10000 < 19 <= reading.to:
-        yield Fact(
+        yield Finding(
             f"in PostgreSQL {reading.to}, {name} = {value} holds half as many locks as now",
             "the cluster's settings name it, so it does not get the doubled default",
             f"unless you have doubled it already: {reading.command('edit-config', '-p', f'{name}={2 * value}')}",
         )
 
 
-def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]:
+def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Finding]:
     """Reports output plugins of logical slots that the new binaries load only if a parameter names them."""
     refused = {
         name: each.reason
@@ -139,28 +139,28 @@ def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]
     }
     if refused:
         wanted = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *", ".join(refused.values()).split(", ")]))
-        yield Fact(
+        yield Finding(
             f"the installed binaries do not load the plugin {', '.join(sorted(set(refused.values())))}",
             f"logical slots on {', '.join(refused)} use it, and {PLUGINS} does not name it",
             shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS}={wanted}")),
         )
 
 
-def space_live(reading: Reading) -> Iterator[Fact]:
+def space_live(reading: Reading) -> Iterator[Finding]:
     """Checks free space for a live upgrade. The leader needs space for a copy, while a standby can link its own data."""
     yield from _lacks_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
     others = [name for name in reading.hosts if name != reading.leader]
     yield from _lacks_space(reading, others, min(reading.size, IN_PLACE_SPACE), _CATALOGS)
 
 
-def space_for_copies(reading: Reading) -> Iterator[Fact]:
+def space_for_copies(reading: Reading) -> Iterator[Finding]:
     """Reports standbys without disk space for a copy. One such standby is fine, because it gets the new version first."""
     others = [name for name in reading.hosts if name != reading.leader]
     found = tuple(_lacks_space(reading, others, reading.size, "a copy of the databases takes"))
     return iter(found if len(found) > 1 else ())
 
 
-def space_for_catalogs(reading: Reading) -> Iterator[Fact]:
+def space_for_catalogs(reading: Reading) -> Iterator[Finding]:
     return _lacks_space(reading, reading.hosts, IN_PLACE_SPACE, _CATALOGS)
 
 
@@ -169,12 +169,12 @@ def with_space(reading: Reading) -> tuple[str, ...]:
     return tuple(name for name, host in reading.equipped.items() if host.can_copy(reading.size))
 
 
-def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Fact]:
+def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Finding]:
     for name in names:
         host = reading.hosts[name]
         if not isinstance(host, str) and host.free < needed:
             problem = f"{name} has {show_bytes(host.free)} left for its data directory"
-            yield Fact(
+            yield Finding(
                 problem, f"{what} {show_bytes(needed)}", "make the file system larger, or free disk space on it", name
             )
 
@@ -184,36 +184,38 @@ def movable(reading: Reading) -> tuple[str, ...]:
     return tuple(name for name, host in reading.equipped.items() if not host.fixed)
 
 
-def fixed_leader(reading: Reading) -> Iterator[Fact]:
+def fixed_leader(reading: Reading) -> Iterator[Finding]:
     return _fixed(reading, [reading.leader])
 
 
-def fixed_standbys(reading: Reading) -> Iterator[Fact]:
+def fixed_standbys(reading: Reading) -> Iterator[Finding]:
     """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
     others = [name for name in reading.equipped if name != reading.leader]
     return iter(()) if set(others) & set(movable(reading)) else _fixed(reading, others)
 
 
-def _fixed(reading: Reading, names: Iterable[str]) -> Iterator[Fact]:
+def _fixed(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
     for name in names:
         if name in reading.equipped and (why := reading.equipped[name].fixed):
             problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
-            yield Fact(problem, why, "change that while its server is down; a volume may begin one directory higher", name)
+            yield Finding(
+                problem, why, "change that while its server is down; a volume may begin one directory higher", name
+            )
 
 
-def pg_upgrade_errors(reading: Reading) -> Iterator[Fact]:
+def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.pg_upgrade:
             what, *rest = host.pg_upgrade.split("\n")
             login = "add the line `local all all scram-sha-256` to postgresql.pg_hba, and reload"
             remedy = login if "pg_hba.conf" in host.pg_upgrade else "as it says there"
-            yield Fact(f"pg_upgrade objects: {what}", " ".join(rest) or what, f"{remedy}; then check again", name)
+            yield Finding(f"pg_upgrade objects: {what}", " ".join(rest) or what, f"{remedy}; then check again", name)
 
 
-def refused(reading: Reading) -> Iterator[Fact]:
+def refused(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.refused:
-            yield Fact(
+            yield Finding(
                 f"PostgreSQL {reading.to} does not accept {show_count(len(host.refused), 'DDL statement')}",
                 "; ".join(host.refused),
                 "change each so that the new version accepts it, or drop it; then check again",
@@ -221,10 +223,10 @@ def refused(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def marks(reading: Reading) -> Iterator[Fact]:
+def marks(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.marked:
-            yield Fact(
+            yield Finding(
                 f"PostgreSQL {show_version(host.version)} does not know the mark of row types",
                 f"the option pg_attver of columns in {listed(host.marked)}",
                 f"upgrade live, without --in-place; or install a later minor version of PostgreSQL {reading.to} everywhere",
@@ -232,8 +234,8 @@ def marks(reading: Reading) -> Iterator[Fact]:
             )
 
 
-def not_tried(reading: Reading) -> Iterator[Fact]:
+def not_tried(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
         if host.not_run:
             fix = host.not_run.hint or reading.command("explain", name)
-            yield Fact(f"the trial of pg_upgrade on {name} was incomplete", str(host.not_run), fix, name)
+            yield Finding(f"the trial of pg_upgrade on {name} was incomplete", str(host.not_run), fix, name)

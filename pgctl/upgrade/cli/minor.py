@@ -202,10 +202,10 @@ def _await_all(context: CommandContext, scope: str, member: Member, former: str 
     while True:
         cluster = context.read_cluster(scope)
         (status,) = member_operations.ask_status(context, [member])
-        streams = member.tags.nostream or status.body.get("replication_state") == "streaming"
+        streams = member.tags.nostream or status.report.replication_state == "streaming"
         problems = list(health.problems(cluster))
         if former and outdated.agent(status).running in (former, ""):
-            problems.append(f"its agent still runs pgctl {former}" if status.body else "its agent has not come back")
+            problems.append(f"its agent still runs pgctl {former}" if status.answered else "its agent has not come back")
         if streams and not problems:
             return None
         if context.clock.now() >= deadline:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pgctl.agent.inspector import Inspector
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.server import Server
 from tests.unit.agent import site, snapshots
@@ -21,7 +21,7 @@ class Standby(Inspector):
         section = PostgresSection("/nonexistent")
         self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
         super().__init__(self.services)
-        self._examiner._catalogs = Inspection(collations={"de_DE": "2.41"})
+        self._examiner._catalogs = MemberReport(collations={"de_DE": "2.41"})
 
     def hazard(self, leader, version=None, **own):
         """After a poll in which that leader answers with that version, or not at all."""
@@ -33,7 +33,7 @@ class Standby(Inspector):
         view = replace(published.last_view, cluster=cluster, server=ServerState(Phase.DOWN))
         published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
         self.poll()
-        return published.inspection.hazard
+        return published.observations.hazard
 
 
 def test_a_hazard_outlasts_the_leader_and_ends_with_its_cause():

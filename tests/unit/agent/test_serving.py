@@ -13,10 +13,11 @@ from pgctl.ha.failover import serving
 from pgctl.ha.reporting import downtime, member_key
 from pgctl.ha.types.view import View
 from pgctl.model.server import DiskSpace, Phase, ServerState
-from pgctl.model.serving import Cause, Failure, Holder, ProbeResult, Wraparound
+from pgctl.model.serving import Cause, FailedProbe, Holder, ProbeResult, Wraparound
 from pgctl.rest import schema
 from pgctl.verdict import serving as checks
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
 from tests.unit.agent.snapshots import NOW, WALL, cluster, primary, snapshot, standby
 
 GB = 1024**3
@@ -34,10 +35,10 @@ def after(*readings: ServerState, every: float = 10.0) -> AgentSnapshot:
 
 def passed(state: AgentSnapshot) -> set[str]:
     paths = ("/leader", "/primary", "/replica", "/read-only", "/health")
-    return {path for path in paths if health.healthy(path, {}, state, status.status(state, NOW), NOW)}
+    return {path for path in paths if health.healthy(path, {}, state, status.summary(state, NOW), NOW)}
 
 
-def found(check, state: AgentSnapshot) -> list[Fact]:
+def found(check, state: AgentSnapshot) -> list[Finding]:
     answer = schema.read_status("a", json.dumps(status.status(state, NOW)))
     return list(check(Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), answers=(answer,))))
 
@@ -49,7 +50,7 @@ def cause(view: View) -> Cause | None:
 
 @pytest.mark.parametrize(("server", "left"), [(primary(), {"/leader"}), (standby(), set())])
 def test_a_failure_is_reported_everywhere_after_a_third_of_the_timeout(server: ServerState, left: set[str]) -> None:
-    young, old = (after(replace(server, probe=ProbeResult(Failure(Cause.POSTMASTER, NOW - age)))) for age in (9, 10))
+    young, old = (after(replace(server, probe=ProbeResult(FailedProbe(Cause.POSTMASTER, NOW - age)))) for age in (9, 10))
     assert passed(young) == passed(after(server)) != left and not found(checks.probes, young)
     assert passed(old) == left
     assert member_key.problems(old.view) == ("it does not serve: its postmaster accepts no connections",)
@@ -72,7 +73,7 @@ def test_waits_for_the_disk_count_only_while_no_wal_is_flushed() -> None:
 
 
 def test_an_old_login_does_not_count_while_the_probe_waits_for_a_busy_disk() -> None:
-    stuck = replace(primary(), probe=ProbeResult(Failure(Cause.POSTMASTER, NOW - 50), Failure(Cause.DISK, NOW - 40)))
+    stuck = replace(primary(), probe=ProbeResult(FailedProbe(Cause.POSTMASTER, NOW - 50), FailedProbe(Cause.DISK, NOW - 40)))
     assert cause(after(stuck, replace(stuck, lsn=stuck.lsn + 1)).view) is None
     assert cause(after(stuck, stuck).view) is Cause.DISK
 
@@ -124,6 +125,6 @@ def test_a_nearly_full_disk_is_a_problem() -> None:
 
 def test_the_reported_downtime_covers_the_time_in_which_the_server_did_not_serve() -> None:
     """Although it wrote WAL until it was killed."""
-    fails = replace(primary(), probe=ProbeResult(Failure(Cause.POSTMASTER, NOW - 40)))
+    fails = replace(primary(), probe=ProbeResult(FailedProbe(Cause.POSTMASTER, NOW - 40)))
     view = after(primary(), primary(), fails, fails, fails, ServerState(Phase.DOWN, wal_written_at=WALL - 1)).view
     assert downtime.until(view, NOW + 2) == (2, 62)

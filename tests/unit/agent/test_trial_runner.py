@@ -5,7 +5,7 @@ import urllib3
 
 from pgctl.agent.inspection.trial_runner import TrialRunner
 from pgctl.config.sections import PostgresSection
-from pgctl.model.inspection import Inspection
+from pgctl.model.member_report import MemberReport
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError
@@ -27,7 +27,7 @@ class Server:
         instance.clock.sleep(0.01)
         if name in self.busy:
             raise ServerError("too many clients")
-        return Inspection(), ()
+        return MemberReport(), ()
 
     def round(self):
         self.visited = []

@@ -14,7 +14,7 @@ from pgctl.model.cluster import Leader, Revision
 from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.member import Member
 from pgctl.model.server import Phase, ServerState
-from pgctl.model.serving import Cause, Failure, ProbeResult
+from pgctl.model.serving import Cause, FailedProbe, ProbeResult
 from tests.unit.ha.test_event_history import AT, view, written
 
 
@@ -111,7 +111,7 @@ def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
 def test_a_standby_whose_disk_hangs_learns_nothing_about_the_primary_from_that():
     standby = {"standby_signal": True, "replay_timestamp": commit(100)}
     agent = Agent().sees(100, Phase.STANDBY, "a", **standby)
-    agent.sees(160, Phase.HUNG, "a", probe=ProbeResult(write=Failure(Cause.DISK, 140)), **standby)
+    agent.sees(160, Phase.HUNG, "a", probe=ProbeResult(write=FailedProbe(Cause.DISK, 140)), **standby)
     assert agent.sees(168, Phase.STANDBY, None, **standby).does(Promote(), 169) == Refused(1, 69)
 
 

@@ -56,6 +56,6 @@ def test_the_key_the_status_and_the_health_checks_say_it(hangs: bool) -> None:
     key = member_document.read_member("b", member_document.write_member(member_key.member(view)))
     assert key.replay_hangs == answer(view).replay_hangs == ("its replay hangs at 0/50" in "".join(key.problems)) == hangs
     snapshot = AgentSnapshot("test", view)
-    body = api_status.status(snapshot, view.now)
-    checks = [api_health.healthy(path, {}, snapshot, body, view.now) for path in ("/replica", "/read-only", "/health")]
+    report = api_status.summary(snapshot, view.now)
+    checks = [api_health.healthy(path, {}, snapshot, report, view.now) for path in ("/replica", "/read-only", "/health")]
     assert checks == [not hangs, not hangs, True]

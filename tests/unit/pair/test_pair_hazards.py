@@ -4,23 +4,27 @@ import json
 
 import pytest
 
-from pgctl.model import hazards, inspection, partner, settings
+from pgctl.model import hazards, partner, settings
+from pgctl.model.documents import member_report
 from pgctl.model.hazards import Hazard
-from pgctl.model.inspection import Inspection, ProxyProbe
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import (
+    ProxyProbe,
+)
 from pgctl.model.partner import Link
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.trials import Failure, Trial
+from pgctl.model.trials import FailedTrial, Trial
 from pgctl.model.values.proxy import Proxy
 from pgctl.pair import readiness
 from tests.unit.pair.test_pair_verdict import OWN, PAIR, PARTNER
 from tests.unit.verdict import readings
 
-LIBRARY = Failure(Trial.LIBRARY, "$libdir/pg_trgm", "there is no file")
+LIBRARY = FailedTrial(Trial.LIBRARY, "$libdir/pg_trgm", "there is no file")
 
 
 def having(report, *failures, **findings):
     """Returns the report with these findings, as the other site reads it."""
-    report = report._replace(findings=inspection.to_mapping(Inspection(failures=failures, **findings)))
+    report = report._replace(findings=member_report.write_own(MemberReport(failed_trials=failures, **findings)))
     return partner.read_report(json.loads(json.dumps(partner.write_report(report))))
 
 
@@ -28,8 +32,8 @@ def having(report, *failures, **findings):
     ("primary", "standby", "expected"),
     [
         (having(OWN), having(PARTNER, LIBRARY), "dr1 lacks a library"),
-        (having(OWN), having(PARTNER, Failure(Trial.DATABASE, "shop")), "dr1 cannot use a database"),
-        (having(OWN, Failure(Trial.REPLICATION, "dr1")), PARTNER, "dr1 accepts no replication"),
+        (having(OWN), having(PARTNER, FailedTrial(Trial.DATABASE, "shop")), "dr1 cannot use a database"),
+        (having(OWN, FailedTrial(Trial.REPLICATION, "dr1")), PARTNER, "dr1 accepts no replication"),
         (having(OWN, collations={"de": "1"}), having(PARTNER, collations={"de": "2"}), "dr1 has collation version 2"),
         (OWN._replace(proxy=Proxy(hosts={"a": "192.0.2.1"})), PARTNER, "dr1 is reached by no proxy"),
         (
@@ -52,7 +56,7 @@ def test_what_the_primary_lacks_too_is_no_hazard():
 
 def test_new_trials_replace_a_report_and_silence_does_not():
     link = Link(having(OWN), having(PARTNER, LIBRARY))
-    fixed = PeerStatus("dr1", True, body={"pgctl": {"failed_trials": []}})
+    fixed = PeerStatus("dr1", True, report=member_report.read({"pgctl": {"failed_trials": []}}))
     assert readiness.hazard(PAIR, readiness.with_trials(link, [fixed])) is None
     assert readiness.hazard(PAIR, readiness.with_trials(link, [PeerStatus("dr1", False)])) is not None
 

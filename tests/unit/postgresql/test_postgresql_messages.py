@@ -6,8 +6,8 @@ import re
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.diagnosis import Page
-from pgctl.model.quotes import Quote, Subject
+from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.observations import Page
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints, language, tail
@@ -71,17 +71,17 @@ def test_a_message_that_nobody_has_listed_is_quoted_if_the_postmaster_names_its_
         (8, 'FATAL:  database "typo" does not exist'),
         (1, "LOG:  startup process (PID 7) exited with exit code 1"),
     )
-    assert picked(text) == [Quote("server", 'FATAL: directory "/fast" does not exist', "", "Create this directory.")]
+    assert picked(text) == [ErrorMessage("server", 'FATAL: directory "/fast" does not exist', "", "Create this directory.")]
 
 
 def test_the_postmasters_own_last_word_is_quoted():
     text = log((1, 'FATAL:  could not open directory "pg_notify"'), (1, "LOG:  database system is shut down"))
-    assert picked(text) == [Quote("server", 'FATAL: could not open directory "pg_notify"')]
+    assert picked(text) == [ErrorMessage("server", 'FATAL: could not open directory "pg_notify"')]
 
 
 def test_a_receiver_that_cannot_write_is_quoted():
     text = log((7, 'FATAL:  could not create file "pg_wal/xlogtemp.7"'), (9, 'FATAL:  role "pg_wal/" does not exist'))
-    assert picked(text) == [Quote("server", 'FATAL: could not create file "pg_wal/xlogtemp.7"')]
+    assert picked(text) == [ErrorMessage("server", 'FATAL: could not create file "pg_wal/xlogtemp.7"')]
 
 
 def test_what_a_sound_server_logs_is_no_complaint():
@@ -97,7 +97,7 @@ def test_what_a_sound_server_logs_is_no_complaint():
 def test_a_crash_is_quoted_without_the_statement_that_ran():
     killed = "LOG:  server process (PID 9) was terminated by signal 11: Segmentation fault"
     (quote,) = picked(log((1, killed), (1, "DETAIL:  Failed process was running: SELECT 's3cr3t'")))
-    assert quote == Quote("crash", " ".join(killed.split()))
+    assert quote == ErrorMessage("crash", " ".join(killed.split()))
 
 
 def test_the_archiver_is_quoted_with_its_programs_output_and_without_its_command():
@@ -149,8 +149,8 @@ def test_a_structured_log_says_which_process_has_complained(kind):
     )
     entries = Parser().entries(b"cp: no such file") + Parser(kind).entries(f'the rest of a record",,\n{text}'.encode())
     assert list(complaints.pick(entries)) == [
-        Quote("server", 'FATAL: something "new", in two lines', "", "Do this."),
-        Quote("archive", "LOG: archive command failed with exit code 1", "cp: no such file"),
+        ErrorMessage("server", 'FATAL: something "new", in two lines', "", "Do this."),
+        ErrorMessage("archive", "LOG: archive command failed with exit code 1", "cp: no such file"),
     ]
 
 
@@ -172,8 +172,8 @@ def test_another_language_is_understood_and_quoted_as_it_is():
         (9, "FATAL:  Datenbank »s3cr3t« existiert nicht"),
     )
     assert picked(text, language=GERMAN) == [
-        Quote("server", "FATAL: konnte WAL-Streaming nicht starten: FEHLER: kein Slot", "", "Legen Sie ihn an."),
-        Quote("crash", "LOG: Serverprozess (PID 9) wurde von Signal 9 beendet: Getötet"),
+        ErrorMessage("server", "FATAL: konnte WAL-Streaming nicht starten: FEHLER: kein Slot", "", "Legen Sie ihn an."),
+        ErrorMessage("crash", "LOG: Serverprozess (PID 9) wurde von Signal 9 beendet: Getötet"),
     ]
 
 
@@ -190,9 +190,9 @@ def test_damaged_pages_are_located_whoever_has_met_them():
 def test_repetitions_are_counted_and_a_new_cause_replaces_the_old_one():
     tally = Tally()
     for second in (10, 11, 12):
-        tally.add(Quote("server", f"FATAL: no WAL at 0/{second}A"), second)
-    assert tally.latest(Subject.SERVER) == (Quote("server", "FATAL: no WAL at 0/12A", first=10, last=12, times=3),)
-    tally.add(Quote("server", "FATAL: no slot"), 20)
+        tally.add(ErrorMessage("server", f"FATAL: no WAL at 0/{second}A"), second)
+    assert tally.latest(Subject.SERVER) == (ErrorMessage("server", "FATAL: no WAL at 0/12A", first=10, last=12, times=3),)
+    tally.add(ErrorMessage("server", "FATAL: no slot"), 20)
     assert [quote.message for quote in tally.latest(Subject.SERVER)] == ["FATAL: no slot"]
     tally.forget(Subject.SERVER, before=21)
     assert tally.latest(Subject.SERVER) == ()
@@ -311,7 +311,7 @@ def test_no_record_is_cut_or_lost_between_two_blocks(tmp_path, monkeypatch):
     for number in range(200):
         of_client = log((9, f"FATAL:  s3cr3t of the primary\n\t{'x' * number}"), (9, "STATEMENT:  SELECT"))
         logs.write("1.log", of_client + log((7, f"FATAL:  no WAL {number}"), (7, "HINT:  Wait.")))
-    expected = [Quote("server", f"FATAL: no WAL {number}", hint="Wait.") for number in range(200)]
+    expected = [ErrorMessage("server", f"FATAL: no WAL {number}", hint="Wait.") for number in range(200)]
     assert list(complaints.pick(logs.tail.read(logs.instance))) == expected
 
 

@@ -289,7 +289,7 @@ def test_another_agent_is_not_believed_and_gets_no_request(start, body, problem)
     seen = []
     member = at("a", start(answers(200, STATUS | body, seen)).url)._replace(cluster=ClusterId("prod", "7"))
     (status,) = CLIENT.status([member], budget=FOREVER)
-    assert status.other_agent and not status.body and status.lsn is None and problem in status.problem
+    assert status.other_agent and not status.answered and status.lsn is None and problem in status.problem
     calls = [ApiCall.of(member, operations.PROMISE, {}), ApiCall.to(member, "GET", "/explain")]
     for result in CLIENT.call_all(calls, budget=FOREVER):
         assert result.response is None and not result.unknown and problem in result.problem

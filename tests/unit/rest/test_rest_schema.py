@@ -5,7 +5,10 @@ from typing import Any
 
 import pytest
 
+from pgctl.model.documents import member_report
 from pgctl.model.lsn import Lsn
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import Sender
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
 from pgctl.rest import schema
@@ -75,7 +78,7 @@ def test_who_does_not_say_how_far_it_is_counts_as_unreachable(body: Any) -> None
 
 def test_a_body_without_positions_is_kept_for_who_wants_the_rest() -> None:
     found = read({"state": "creating replica", "role": "uninitialized"})
-    assert (found.state, found.role, found.body["state"]) == ("creating replica", "uninitialized", "creating replica")
+    assert (found.state, found.role, found.report.state) == ("creating replica", "uninitialized", "creating replica")
 
 
 def test_missing_positions_are_unknown() -> None:
@@ -115,10 +118,13 @@ def test_an_endpoint_replaces_the_path(api_url: str, path: str, wanted: str) -> 
 
 def test_a_server_that_recovers_tells_where_its_wal_ends() -> None:
     end = WalEnd(3, Lsn(500))
-    found = read({"state": "starting", "role": "replica", "pgctl": schema.write_wal_end(end)})
+    found = read({"state": "starting", "role": "replica", "pgctl": member_report.write_own(MemberReport(wal_end=end))})
     assert (found.reachable, found.lsn, found.timeline, found.wal_end) == (False, None, 3, end)
-    assert read({"state": "starting", "pgctl": schema.write_wal_end(UNKNOWN_END)}).wal_end == UNKNOWN_END
-    assert read({"state": "starting", "pgctl": schema.write_wal_end(None)}).wal_end is None
+    assert (
+        read({"state": "starting", "pgctl": member_report.write_own(MemberReport(wal_end=UNKNOWN_END))}).wal_end
+        == UNKNOWN_END
+    )
+    assert read({"state": "starting", "pgctl": member_report.write_own(MemberReport(wal_end=None))}).wal_end is None
     assert read({"state": "starting", "pgctl": {"wal_end": {"location": -1, "timeline": "x"}}}).wal_end == UNKNOWN_END
 
 
@@ -130,7 +136,10 @@ def test_patroni_does_not_tell_it() -> None:
 
 def test_what_the_election_needs_of_a_member_is_read_from_its_status() -> None:
     sender = WalSender("", "b", None, "streaming", "", 0, flush_lsn=Lsn(7))
-    own = {**schema.write_senders([sender]), "withdrawn": "is on a foreign timeline"}
+    own = {
+        **member_report.write_own(MemberReport(senders=(Sender("b", "streaming", Lsn(7)),))),
+        "withdrawn": "is on a foreign timeline",
+    }
     text = json.dumps({"dcs_last_seen": 1_700_000_000, "pgctl": own})
     status = schema.read_status("a", text, "Tue, 14 Nov 2023 22:14:00 GMT")
     assert (status.senders, status.withdrawn, status.dcs_unseen_for) == ((sender,), "is on a foreign timeline", 40)

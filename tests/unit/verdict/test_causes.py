@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import failover_checks, quotes
+from pgctl.model import error_messages, failover_checks
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.settings import Settings
 from pgctl.model.values.proxy import Proxy
@@ -47,7 +47,9 @@ def test_reinit_is_not_advised_without_evidence(changes):
 
 def test_a_failed_clone_is_quoted_once_and_its_hint_is_the_fix():
     failure = "pg_basebackup failed:  could not open lost+found  hint: Remove it."
-    quote = quotes.Quote("job", "pg_basebackup failed: could not open lost+found", "", "Remove it.", THEN, THEN, 4)
+    quote = error_messages.ErrorMessage(
+        "job", "pg_basebackup failed: could not open lost+found", "", "Remove it.", THEN, THEN, 4
+    )
     cluster = site.changed(healthy(), "c", state="stopped", problems=(failure,))
     (finding,) = findings(cluster, c={"quotes": [quote._asdict()]})
     assert (finding.problem, finding.remedy) == ("c is stopped", "Remove it.")

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.model import sync
+from pgctl.model.documents import member_report
 from pgctl.model.events import Event
 from pgctl.verdict import judge, reboot
 from tests.unit.agent import site
@@ -96,7 +97,13 @@ def test_the_server_says_whether_commits_wait_without_synchronous_mode(names, st
     reading = read(healthy(), own={"a": {"standbys_needed": sync.standbys_needed(names)}})
     primary, *others = reading.answers
     senders = [{"application_name": name, "sync_state": state} for name, state in zip("bc", states, strict=True)]
-    reading = replace(reading, answers=(replace(primary, body={**primary.body, "replication": senders}), *others))
+    reading = replace(
+        reading,
+        answers=(
+            replace(primary, report=member_report.read({**member_report.write(primary.report), "replication": senders})),
+            *others,
+        ),
+    )
     verdict = judge.judge(reading)
     assert verdict.writes.work is writes and ids(verdict.needs_person) == ([] if writes else ["commits a"])
     assert bool(reboot.blockers(reading, "b")) is not may_reboot

@@ -7,6 +7,7 @@ import pytest
 from pgctl.cli.views import verdict as view
 from pgctl.model import forecast
 from pgctl.model.cluster import Status
+from pgctl.model.documents import member_report
 from pgctl.model.events import Event
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
@@ -30,7 +31,12 @@ def checks(findings):
 
 
 def with_body(reading, name, **fields):
-    answers = tuple(replace(each, body={**each.body, **fields}) if each.name == name else each for each in reading.answers)
+    answers = tuple(
+        replace(each, report=member_report.read({**member_report.write(each.report), **fields}))
+        if each.name == name
+        else each
+        for each in reading.answers
+    )
     return replace(reading, answers=answers)
 
 

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import member_report
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
 from pgctl.verdict import parameters
@@ -15,7 +16,10 @@ def test_only_the_member_that_cannot_hold_a_size_is_named():
     cluster = Cluster("prod", settings=Settings(postgresql={"parameters": {"shared_buffers": "8GB"}}))
     small = {"memory": 4 * 1024**3}
     own = {"large": {"memory": 32 * 1024**3}, "small": small, "own": small | {"overrides": ["parameters.shared_buffers"]}}
-    answers = tuple(PeerStatus(name, True, body={"pgctl": fields}) for name, fields in (own | {"earlier": {}}).items())
+    answers = tuple(
+        PeerStatus(name, True, report=member_report.read({"pgctl": fields}))
+        for name, fields in (own | {"earlier": {}}).items()
+    )
     assert [fact.member for fact in parameters.beyond_memory(Reading("prod", NOW, cluster, answers=answers))] == ["small"]
 
 

@@ -30,7 +30,7 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
         hint = "Name a webhook: pgctl edit-config -s notify.url=https://..., or a program: -s notify.command=/path"
         raise PgctlError(f"{found.scope} has no setting `notify`", hint=hint)
     statuses = member_operations.ask_cluster(context, found)
-    able = [each for each in found.members if each.name in statuses and "pgctl" in statuses[each.name].body]
+    able = [each for each in found.members if each.name in statuses and statuses[each.name].report.is_from_pgctl]
     if not able:
         raise PgctlError(f"no agent of pgctl answers in {found.scope}", hint="`pgctl doctor` says why.")
     sender = min(able, key=lambda member: member.name)  # as for a real alert

@@ -129,7 +129,7 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
 def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> Plans:
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
     statuses = member_operations.ask_status(context, members)
-    alive = [member for member, status in zip(members, statuses, strict=True) if status.body]
+    alive = [member for member, status in zip(members, statuses, strict=True) if status.answered]
     plans = Plans({}, {}, {member.name: _NO_PLAN for member in members})
     for result in member_operations.send(context, alive, operations.PLAN_CLONE, body):
         if plan := result.read(operations.PLAN_CLONE):
@@ -203,7 +203,7 @@ def _only_started(result: MemberResult) -> MemberResult:
 
 def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
     """Returns a member's progress. While the server from before the request runs, nothing has begun."""
-    if not now.body:
+    if not now.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
@@ -218,7 +218,7 @@ def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) 
     if now.state != "running":
         failed = failure and now.state != "creating replica"
         return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
-    if now.body.get("postmaster_start_time") != before.status.body.get("postmaster_start_time"):
+    if now.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return RequestOutcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
         return RequestOutcome.FAILED, f"{failure}; its data is as it was"

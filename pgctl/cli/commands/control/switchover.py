@@ -148,7 +148,7 @@ def _request(
     output = render(cluster.scope, action, request, result)
     if result.result == "done":
         # After a failover the former primary may need a rewind or a clone, which is not part of the result.
-        is_incomplete = request.switchover and any(statuses[name].body for name in result.late if name in statuses)
+        is_incomplete = request.switchover and any(statuses[name].answered for name in result.late if name in statuses)
         followers = tuple(member for member in cluster.members if member.name not in result.late)
         code = ExitCode.UNKNOWN if is_incomplete else outcome.confirm(context, cluster._replace(members=followers))
         output = output._replace(code=code)

@@ -11,9 +11,9 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
 from pgctl.verdict import judge
-from pgctl.verdict.checks import Finding
+from pgctl.verdict.finding import PUBLISHED_FIELDS, Finding, Severity
 from pgctl.verdict.judge import Level
-from pgctl.verdict.reading import Reading, Severity
+from pgctl.verdict.reading import Reading
 
 
 @options.command("doctor")
@@ -40,10 +40,10 @@ def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     verdict = judge.judge(reading)
     lines += [] if verdict.level is Level.HEALTHY else [verdict.headline]
     total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(len(found) - errors, 'warning')}"
-    rows = tuple(tuple(map(str, finding)) for finding in found)
-    value = [finding._asdict() for finding in found]
+    rows = tuple(tuple(map(str, finding.to_mapping().values())) for finding in found)
+    value = [finding.to_mapping() for finding in found]
     code = ExitCode.FAILED if errors else ExitCode.DONE
-    return CommandOutput((*lines, total), Table(Finding._fields, rows), value, _not_read(reading), code)
+    return CommandOutput((*lines, total), Table(PUBLISHED_FIELDS, rows), value, _not_read(reading), code)
 
 
 def lines_of(finding: Finding) -> tuple[str, ...]:

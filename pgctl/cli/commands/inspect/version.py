@@ -35,10 +35,10 @@ def version(context: CommandContext, cluster: str | None, members: tuple[str, ..
 def render(statuses: tuple[PeerStatus, ...]) -> CommandOutput:
     """Returns a line for each member, such as `a: Patroni 4.1.0 PostgreSQL 16.4`."""
     rows = tuple(
-        (status.name, status.software, show_version(status.version), "" if status.body else status.problem)
+        (status.name, status.software, show_version(status.version), "" if status.answered else status.problem)
         for status in statuses
     )
     lines = tuple(f"{name}: {problem or f'{software} PostgreSQL {number}'}" for name, software, number, problem in rows)
     value = [dict(zip(_COLUMNS, row, strict=True)) for row in rows]
-    code = ExitCode.DONE if all(status.body for status in statuses) else ExitCode.FAILED
+    code = ExitCode.DONE if all(status.answered for status in statuses) else ExitCode.FAILED
     return CommandOutput(lines, Table(_COLUMNS, rows), value, code=code)

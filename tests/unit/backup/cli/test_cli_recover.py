@@ -10,6 +10,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.model.cluster import Cluster, Leader, Revision
+from pgctl.model.documents import member_report
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
 from pgctl.model.peer_status import PeerStatus
@@ -22,7 +23,7 @@ TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
 def said(state="running", restored_to="", **explanation):
     body = {"state": state, "pgctl": {"restored_to": restored_to} if restored_to else {}}
-    return follow.read(PeerStatus("b", True, state=state, body=body), explanation, TO)
+    return follow.read(PeerStatus("b", True, state=state, report=member_report.read(body)), explanation, TO)
 
 
 def test_how_far_it_is():
@@ -42,7 +43,7 @@ def test_why_it_failed():
 
 
 def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
-    status = PeerStatus("b", True, state="restored", body={"pgctl": {"restored_to": TO.isoformat()}})
+    status = PeerStatus("b", True, state="restored", report=member_report.read({"pgctl": {"restored_to": TO.isoformat()}}))
     explanation = {"deeds": [{"what": "recover", "at": "2", "failed": "DROP DATABASE had begun"}]}
     outcomes = [follow.read(status, explanation, TO, before)[0] for before in ("1", "2", None)]
     assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
@@ -61,7 +62,9 @@ THREE = cluster(member("a"), member("b"), member("c"), sync=("b",))
 
 def chosen(found, name=None, *, only=False, holds=""):
     body = {"pgctl": {"restored_to": TO.isoformat()}}
-    return plan.select_member(found, [PeerStatus(holds, True, body=body)] if holds else [], name, TO, only=only).name
+    return plan.select_member(
+        found, [PeerStatus(holds, True, report=member_report.read(body))] if holds else [], name, TO, only=only
+    ).name
 
 
 def test_the_member_that_is_missed_least_is_restored():

@@ -5,8 +5,6 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 
 _RECENT = 60.0
@@ -38,7 +36,7 @@ OPTIONAL_TASKS = frozenset({"analyze", "DCS watch", "etcd leader", "end of refus
 """These tasks only speed up, tidy up or inform. The cluster serves, fails over and keeps its data without them."""
 
 
-class Quote(NamedTuple):
+class ErrorMessage(NamedTuple):
     """A message and its repetitions. The times are in seconds since 1970, and say when the agent read it."""
 
     subject: str = ""
@@ -54,34 +52,27 @@ class Quote(NamedTuple):
     """The checks whose findings would explain that failure."""
 
 
-def of(answer: PeerStatus | None, *subjects: Subject) -> tuple[Quote, ...]:
-    """Returns the quotes about these subjects in a member's detailed status."""
-    own = json_values.fields(answer.body.get("pgctl")) if answer else {}
-    published = (json_values.record(Quote, row) for row in json_values.rows(own.get("quotes")))
-    return tuple(quote for quote in published if quote.subject in subjects and quote.message)
+def of_last_attempt(errors: Sequence[ErrorMessage]) -> list[ErrorMessage]:
+    """Returns the errors that were repeated last. The others belong to an earlier trouble, which may be over."""
+    newest = max((error.last for error in errors), default=0.0)
+    return [error for error in errors if newest - error.last <= _ONE_ATTEMPT]
 
 
-def of_last_attempt(quotes: Sequence[Quote]) -> list[Quote]:
-    """Returns the quotes that were repeated last. The others belong to an earlier trouble, which may be over."""
-    newest = max((quote.last for quote in quotes), default=0.0)
-    return [quote for quote in quotes if newest - quote.last <= _ONE_ATTEMPT]
-
-
-def show(quotes: Iterable[Quote], now: datetime) -> str:
+def show(errors: Iterable[ErrorMessage], now: datetime) -> str:
     """Returns a line for each message, and for its detail and hint. A hint that is pgctl's own is left out."""
-    return "\n".join(line for quote in quotes for line in _lines(quote, now))
+    return "\n".join(line for error in errors for line in _lines(error, now))
 
 
-def _lines(quote: Quote, now: datetime) -> Iterator[str]:
-    when = f"at {_time(quote.last, now)}"
-    if quote.times > 1:
-        ended = f" until {_time(quote.last, now)}" if now.timestamp() - quote.last > _RECENT else ""
-        when = f"since {_time(quote.first, now)}{ended}, {quote.times} times"
-    yield f"{when}: {quoting.clean(quote.message)}"
-    if quote.detail:
-        yield f"DETAIL: {quoting.clean(quote.detail)}"
-    if quote.hint and quote.subject in (Subject.SERVER, Subject.CRASH, Subject.ARCHIVE):
-        yield f"HINT: {quoting.clean(quote.hint)}"
+def _lines(error: ErrorMessage, now: datetime) -> Iterator[str]:
+    when = f"at {_time(error.last, now)}"
+    if error.times > 1:
+        ended = f" until {_time(error.last, now)}" if now.timestamp() - error.last > _RECENT else ""
+        when = f"since {_time(error.first, now)}{ended}, {error.times} times"
+    yield f"{when}: {quoting.clean(error.message)}"
+    if error.detail:
+        yield f"DETAIL: {quoting.clean(error.detail)}"
+    if error.hint and error.subject in (Subject.SERVER, Subject.CRASH, Subject.ARCHIVE):
+        yield f"HINT: {quoting.clean(error.hint)}"
 
 
 def _time(seconds: float, now: datetime) -> str:

@@ -1,0 +1,53 @@
+"""What a check finds. Values only."""
+
+from enum import StrEnum
+from typing import NamedTuple
+
+PUBLISHED_FIELDS = ("check", "severity", "member", "problem", "evidence", "risk", "remedy", "cause")
+"""The fields of a finding in JSON, YAML and TSV, in their order."""
+
+
+class Severity(StrEnum):
+    ERROR = "error"
+    WARNING = "warning"
+
+
+class Finding(NamedTuple):
+    """Something that a check found. `remedy` is the command that fixes it, or says where to look."""
+
+    problem: str
+    evidence: str
+    remedy: str
+    member: str = ""
+    severity: Severity | None = None
+    """A check sets it only if it is not that of its row."""
+    cause: str = ""
+    """What PostgreSQL or one of its programs has said about it. It may have several lines."""
+    follows: tuple[tuple[str, str], ...] = ()
+    """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
+    quoted: str = ""
+    """The message, if the finding only reports a failure. It is not listed beside an earlier finding that has it."""
+    check: str = ""
+    risk: str = ""
+
+    def of_check(self, check: str, severity: Severity, risk: str) -> "Finding":
+        """Returns the finding with what the row of its check says. Its own severity takes precedence."""
+        return self._replace(check=check, severity=self.severity or severity, risk=risk)
+
+    def to_mapping(self) -> dict[str, object]:
+        return {name: getattr(self, name) for name in PUBLISHED_FIELDS}
+
+    @property
+    def cause_lines(self) -> list[str]:
+        return self.cause.split("\n") if self.cause else []
+
+    @property
+    def one_line(self) -> str:
+        """The line that `list --check` shows: the problem and, if PostgreSQL has said why, that and what to do."""
+        said = "; ".join(line.strip() for line in self.cause_lines)
+        return f"{self.problem} ({said}): {self.remedy}" if said else self.problem
+
+    @property
+    def summary(self) -> tuple[str, ...]:
+        """The lines that `status` and an alert show: the problem, what PostgreSQL has said, and what to do."""
+        return f"{self.severity}: {self.problem}", *(f"  {line}" for line in self.cause_lines), f"  do: {self.remedy}"
