@@ -23,7 +23,8 @@ LAPTOP = "laptop"
 STANDBY_HOSTS = ("dr1", "dr2", "dr3")
 OLD = "old"
 """The host of a plain server."""
-NUMBERS = {LAPTOP: 4, OLD: 4} | {host: number for number, host in enumerate((*HOSTS, *STANDBY_HOSTS), 1)}
+STAGING = "staging"
+NUMBERS = {LAPTOP: 4, OLD: 4, STAGING: 4} | {host: number for number, host in enumerate((*HOSTS, *STANDBY_HOSTS), 1)}
 """Which host of scripts/hosts.sh plays each of them."""
 EVENTS = ("failover", "degraded", "down", "test")
 TARGET = r"--to (\"[^\"]*\"|'[^']*'|\S+)"
@@ -81,7 +82,7 @@ def read(page):
     sections, section, marked, in_block, command = {}, None, False, False, None
     for index, line in enumerate(page.read_text().splitlines()):
         words, where = line.strip(), f"{page.name}:{index + 1}"
-        prompt = re.fullmatch(rf"(\s*)(d[br]\d|{LAPTOP}|{OLD})# (.*?)(?:\s+# (.*))?", line)
+        prompt = re.fullmatch(rf"(\s*)(d[br]\d|{LAPTOP}|{OLD}|{STAGING})# (.*?)(?:\s+# (.*))?", line)
         if words.startswith("```"):
             in_block, command = words == "```console", None
         elif words.startswith("<!--") and "rehears" in words:

@@ -1,6 +1,7 @@
 """What happens around the commands of the manual: the host that is lost, the table that is dropped. And the order."""
 
 import re
+import shlex
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +10,10 @@ from functools import partial
 from subprocess import check_call
 from typing import NamedTuple
 
+from tests.docs.pages import blocks
 from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts, pages
-from tests.rehearsal.pages import HOSTS, LAPTOP, Section
+from tests.rehearsal.pages import HOSTS, LAPTOP, STAGING, Section
 
 MAKING = ("install", "applications", "production", "backups", "address", "alerts")
 """These sections make the cluster. A command that several pages show is typed once."""
@@ -217,6 +219,36 @@ def recover_cluster(stage, section):
     stage.may_lose_since = restore_table(stage, section)
 
 
+def staging_copy(stage, section):
+    """The page's cron job must bring production's later changes, and drop those of the copy."""
+    new_host(STAGING)
+    (script,) = blocks(section.page, "sh")
+    files = {"s3-secret": "SECRET", "passphrase": stage.noted("passphrase"), "/usr/local/sbin/refresh-staging": script}
+    for path, text in files.items():
+        hosts.run(STAGING, f"cd /root && umask 077 && printf %s {shlex.quote(text)} >{path}")
+    stage.play(section.commands)
+    hosts.sql(STAGING, "CREATE TABLE made_in_staging ()")
+    hosts.sql("db1", "CREATE TABLE made_in_prod ()")
+    segment = hosts.sql("db1", "SELECT pg_walfile_name(pg_switch_wal())")
+    archived = f"SELECT 1 FROM pg_stat_archiver WHERE last_archived_wal >= '{segment}'"
+    wait_for("the table to be archived", lambda: hosts.sql("db1", archived))
+    job = hosts.run(STAGING, "cat /etc/cron.d/refresh-staging").partition(" root ")[2]
+    if mail := hosts.run(STAGING, f"env -i PATH=/usr/bin:/bin HOME=/root sh -c {shlex.quote(job)}"):
+        raise Failed(f"cron would send a mail: {mail}")
+    if (tables := hosts.sql(STAGING, "SELECT tablename FROM pg_tables WHERE tablename ~ '^made_in'")) != "made_in_prod":
+        raise Failed(f'the refreshed copy has the tables "{tables}"')
+    hosts.sql("db1", "DROP TABLE made_in_prod")
+    hosts.control("crash", STAGING)
+
+
+def restart_agent(stage, section):
+    started_at = partial(hosts.sql, "db1", "SELECT pg_postmaster_start_time()")
+    before = started_at()
+    stage.play(section.commands)
+    if started_at() != before:
+        raise Failed("the server was restarted with its agent")
+
+
 def change_ca(stage, section):
     """Clients keep the former file until the end, and must not notice."""
     before = stage.noted("ca.crt")
@@ -305,6 +337,8 @@ ORDER = {
     "restore-table": restore_table,
     "pitr": recover_cluster,
     None: as_printed,  # those with any other name
+    "restart-agent": restart_agent,
+    "staging-copy": staging_copy,
     "laptop": from_laptop,
     "passwords": as_printed,
     "new-ca": change_ca,
