@@ -1,13 +1,11 @@
-"""The problems of a cluster, as far as the DCS shows them."""
+"""This module says which members a cluster has, and what part each one plays. It judges nothing, and does no I/O."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 
-from pgctl.model import lsn as lsns
-from pgctl.model import states
 from pgctl.model.cluster import Cluster
 from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
-from pgctl.primitives.units import show_bytes, show_duration
+from pgctl.primitives.units import show_duration
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
@@ -50,30 +48,11 @@ def complete(cluster: Cluster, names: Collection[str]) -> bool:
     return all(member is not None and is_streaming(member) and member.timeline == leader.timeline for member in others)
 
 
-def problems(cluster: Cluster) -> tuple[str, ...]:
-    """A sentence for each problem: no leader, a leader that does not run, a standby that does not stream or is far behind,
-    each problem that a member reports itself, and a DCS that refuses writes.
-
-    Maintenance mode and pending restarts do not count as problems.
-    """
-    of_members = (problem for found in problems_by_member(cluster).values() for problem in found)
-    return (*(f"{alarm.problem}, so no failover is possible" for alarm in cluster.alarms), *of_members)
-
-
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
     """The problems of the archive. The cluster works, but could not be restored to a recent point in time."""
     leader = cluster.leader_member
     own = leader.archive_problems if leader is not None else ()
     return (*own, *(problem.text for problem in cluster.backup.problems))
-
-
-def problems_by_member(cluster: Cluster) -> Mapping[str, Sequence[str]]:
-    """Member → its problems, the leader first. A missing leader is listed under ""."""
-    leader = cluster.leader_name or ""
-    found: dict[str, list[str]] = {leader: _leader_problems(cluster)}
-    found |= {name: [f"{name} is unreachable"] for name in silent(cluster) if name != leader}
-    found |= {member.name: _standby_problems(cluster, member) for member in cluster.members if member.name != leader}
-    return {name: wrong for name, wrong in found.items() if wrong}
 
 
 def silent(cluster: Cluster) -> dict[str, str]:
@@ -102,29 +81,6 @@ def last_leader(cluster: Cluster) -> str:
     return cluster.leader_name or cluster.journal.reported.leader or cluster.sync.leader or promoted
 
 
-def lag(cluster: Cluster, member: Member) -> int:
-    """Bytes that a standby is behind the cluster's last known position; 0 if its own position is unknown."""
-    position = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
-    return lsns.lag(cluster.status.optime, position) if position else 0
-
-
-def _leader_problems(cluster: Cluster) -> list[str]:
-    if cluster.leader is None:
-        return ["the cluster has no leader"]
-    leader = cluster.leader_member
-    if leader is None:
-        return [f"{cluster.leader.name} holds the leader lock and is unreachable"]
-    if leader.state != State.RUNNING:
-        return [_with_problems(f"the leader {leader.name} {states.predicate(leader.state)}", leader)]
-    if leader.role not in _LEADING:
-        return [_with_problems(f"{leader.name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
-    return _own_problems(leader)
-
-
-def _with_problems(problem: str, member: Member) -> str:
-    return ": ".join((problem, *(["; ".join(member.problems)] if member.problems else ())))
-
-
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
     """All members, also the `silent` ones, of which only the name and perhaps the API URL are known."""
     identifier = None if cluster.upgrade.open else cluster.known_identifier
@@ -134,23 +90,3 @@ def with_silent(cluster: Cluster) -> tuple[Member, ...]:
         for name, url in silent(cluster).items()
     )
     return (*cluster.members, *unseen)
-
-
-def _own_problems(member: Member) -> list[str]:
-    return [f"{member.name}: {problem}" for problem in member.problems]
-
-
-def _standby_problems(cluster: Cluster, member: Member) -> list[str]:
-    if member.state != State.RUNNING:
-        return [_with_problems(f"{member.name} {states.predicate(member.state)}", member)]
-    if catches_up_later(member):
-        return _own_problems(member)
-    if member.replication_state != "streaming" and not member.tags.nostream:
-        return [_with_problems(f"{member.name} does not stream", member)]
-    limit = cluster.settings.maximum_lag_on_failover
-    if (bytes_behind := lag(cluster, member)) > limit:
-        behind = (
-            f"{member.name} is {show_bytes(bytes_behind)} behind, more than maximum_lag_on_failover ({show_bytes(limit)})"
-        )
-        return [_with_problems(behind, member)]
-    return _own_problems(member)

@@ -1,6 +1,6 @@
 """Builds the document of `GET /cluster`, which the command line also shows as JSON. Pure."""
 
-from pgctl.model import addresses, health
+from pgctl.model import addresses
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member as member_document
@@ -18,13 +18,7 @@ def cluster(reading: Cluster) -> dict[str, object]:
     }
     if reading.settings.pause:
         document["pause"] = True
-    document |= scheduled_switchover(reading)
-    troubled = health.problems_by_member(reading)
-    if troubled:
-        document["problems"] = [
-            {"member": name, "problem": problem} for name, problems in troubled.items() for problem in problems
-        ]
-    return document
+    return document | scheduled_switchover(reading)
 
 
 def scheduled_switchover(reading: Cluster) -> dict[str, object]:

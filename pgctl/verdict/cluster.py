@@ -24,7 +24,7 @@ from pgctl.model.values import pair as pair_setting
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict import failures
+from pgctl.verdict import availability, failures
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
 
@@ -102,7 +102,7 @@ def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]
         return member._replace(problems=tuple(each for each in member.problems if _message(each) not in quoted))
 
     members = tuple(shortened(member) if member.problems else member for member in cluster.members)
-    return health.problems_by_member(cluster._replace(members=members))
+    return availability.problems_by_member(cluster._replace(members=members))
 
 
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
@@ -239,7 +239,7 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
-    reported = health.problems_by_member(cluster).keys()
+    reported = availability.problems_by_member(cluster).keys()
     for name, blocker in sorted(reading.outcome(cluster).blockers.items()) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):

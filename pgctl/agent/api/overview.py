@@ -24,7 +24,7 @@ from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest import documents, schema
-from pgctl.verdict import judge
+from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
 
 Document = dict[str, object]
@@ -38,6 +38,13 @@ def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuse
     """The status of each member, this one included."""
     me, body = str(snapshot.view.me), api_status.status(snapshot, now, detailed=True)
     return {**heard.statuses, me: replace(schema.read_status(me, json.dumps(body, default=str)), live=True)}
+
+
+def cluster_document(cluster: Cluster) -> Document:
+    """Returns the document of `GET /cluster`, with the members' problems if they have any."""
+    troubled = availability.problems_by_member(cluster)
+    problems = [{"member": name, "problem": problem} for name, found in troubled.items() for problem in found]
+    return documents.cluster(cluster) | ({"problems": problems} if problems else {})
 
 
 def last_leader(snapshot: AgentSnapshot) -> str:
@@ -98,7 +105,7 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         document["votes"] = {"text": describe(snapshot.votes), "each": [vote._asdict() for vote in snapshot.votes]}
     if cluster is None:
         return document
-    stored = documents.cluster(known.current(cluster))
+    stored = cluster_document(known.current(cluster))
     document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)

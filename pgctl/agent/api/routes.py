@@ -30,7 +30,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values, secret_settings
 from pgctl.primitives.units import Instant, Wall, parse_bool
-from pgctl.rest import documents, schema
+from pgctl.rest import schema
 from pgctl.rest.operation import Level
 
 _ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
@@ -244,7 +244,7 @@ def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wal
 
 
 _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
-    schema.CLUSTER: documents.cluster,
+    schema.CLUSTER: overview.cluster_document,
     schema.HISTORY: lambda cluster: json_values.load(cluster_documents.write_history(cluster.history)),
     schema.EVENTS: lambda cluster: [
         event_text.document(cluster.journal, event) for event in sorted(cluster.journal.events, key=lambda event: event.at)

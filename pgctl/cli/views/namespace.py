@@ -8,6 +8,7 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_bytes
+from pgctl.verdict import availability
 
 _LONGEST_PROBLEM = 48
 """Characters. This leaves space for the names in a line of 80."""
@@ -31,7 +32,7 @@ class ClusterRow(NamedTuple):
 
 def row(cluster: Cluster) -> ClusterRow:
     """Summarizes a cluster, with the same problems that `list` finds."""
-    troubled = health.problems_by_member(cluster)
+    troubled = availability.problems_by_member(cluster)
     names = {*troubled, *(member.name for member in cluster.members)} - {""}  # `troubled` includes the unreachable members
     leader = cluster.leader_member
     return ClusterRow(
@@ -40,7 +41,7 @@ def row(cluster: Cluster) -> ClusterRow:
         len(names),
         len(names - troubled.keys()),
         leader.timeline if leader and leader.timeline else cluster.history.timeline if cluster.history.known else None,
-        max((health.lag(cluster, member) for member in cluster.members if member is not leader), default=0),
+        max((availability.lag(cluster, member) for member in cluster.members if member is not leader), default=0),
         cluster.settings.pause,
         tuple(problem for found in troubled.values() for problem in found),
         health.is_leading(leader),

@@ -29,6 +29,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.upgrade.rules import parts
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
+from pgctl.verdict import availability
 
 _ANY = 2**63
 """Bytes that a standby may lag while the upgrade waits for it."""
@@ -73,7 +74,7 @@ def lagging(view: ReadView) -> str | None:
 
 
 def _problems_of_others(view: View, cluster: Cluster) -> str | None:
-    found = health.problems_by_member(cluster)
+    found = availability.problems_by_member(cluster)
     return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
 
 

@@ -12,7 +12,6 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views.cluster import MemberRow
-from pgctl.model import health
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal
 from pgctl.model.lsn import Lsn
@@ -21,6 +20,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.units import Wall
 from pgctl.rest import schema
+from pgctl.verdict import availability
 
 NOW = times.local_time(Wall(1903860000.0))
 
@@ -206,14 +206,14 @@ def test_ports_are_shown_when_they_tell_members_apart() -> None:
 
 
 def test_health() -> None:
-    assert health.problems(cluster("a", primary("a"), standby("b"))) == ()
+    assert availability.problems(cluster("a", primary("a"), standby("b"))) == ()
     archive = Member(MemberName("c"), state="running", role="replica", tags=Tags(nostream=True))
-    assert health.problems(cluster("a", primary("a"), archive)) == ()
-    assert health.problems(cluster("a", standby("a"), standby("b", state="crashed"))) == (
+    assert availability.problems(cluster("a", primary("a"), archive)) == ()
+    assert availability.problems(cluster("a", standby("a"), standby("b", state="crashed"))) == (
         "a holds the leader lock and runs as replica",
         "b has crashed",
     )
-    assert health.problems(cluster("x", standby("b"))) == ("x holds the leader lock and is unreachable",)
+    assert availability.problems(cluster("x", standby("b"))) == ("x holds the leader lock and is unreachable",)
 
 
 # --- following --------------------------------------------------------------------------------------------------------

@@ -19,6 +19,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
 from pgctl.rest.operations import Restart
+from pgctl.verdict import availability
 
 
 @options.command("stop")
@@ -73,7 +74,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     code = member_operations.exit_code(results)
     if code is ExitCode.DONE:
         code = outcome.confirm(context, found, [result.member for result in results])
-    context.warn(*health.problems(context.read_cluster(found.scope)))
+    context.warn(*availability.problems(context.read_cluster(found.scope)))
     asked = {result.member for result in results}
     rest = [
         MemberResult(
