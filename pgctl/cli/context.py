@@ -21,6 +21,8 @@ from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
+from pgctl.model import health
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
@@ -203,7 +205,16 @@ class CommandContext:
         return section.options if section is not None and own else None
 
     def read_cluster(self, name: str | None = None, *, journal: bool = True) -> Cluster:
-        """Reads the cluster called `name`, else the configured one. `journal` includes its events.
+        """Reads the cluster as `read_keys` does. If a standby's key cannot say whether it streams, its upstream is asked."""
+        cluster = self.read_keys(name, journal=journal)
+        upstreams = {each.tags.replicatefrom for each in cluster.members if health.omits_stream(each)}
+        if not upstreams:
+            return cluster
+        asked = [each for each in cluster.members if each.name in upstreams or each.name == cluster.leader_name]
+        return pictures.draw(cluster, self.client.status(asked, budget=self.budget(1.0))).cluster
+
+    def read_keys(self, name: str | None = None, *, journal: bool = True) -> Cluster:
+        """Reads the cluster called `name`, else the configured one, from the DCS alone. `journal` includes its events.
 
         Raises ConfigError, StoreUnreachable, and NoSuchCluster when nothing is stored under that name.
         """

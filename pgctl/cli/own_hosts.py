@@ -34,9 +34,9 @@ def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iter
     yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)
 
 
-def read_etcd_members(context: CommandContext) -> tuple[EtcdStatus, ...]:
-    """Returns the members of the cluster's own etcd, if any. With an access file they are as an agent last saw them."""
+def read_etcd_members(context: CommandContext) -> tuple[tuple[EtcdStatus, ...], float]:
+    """Returns the members of the cluster's own etcd, if any, and the seconds since they were polled."""
     if context.relayed_store is not None:
-        return context.relayed_store.etcd_members
+        return context.relayed_store.poll_etcd(context.budget())
     etcd = context.own_etcd
-    return votes().read(context, etcd) if etcd else ()
+    return votes().read(context, etcd) if etcd else (), 0.0

@@ -12,6 +12,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import picture as pictures
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.primitives.escapes import escape_lines
 from pgctl.rest.schema import COMPATIBLE_VERSION
@@ -104,7 +105,9 @@ def _switched(context: CommandContext, parameters: Parameters, output: CommandOu
         case _:
             yield f"{now} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
     with suppress(StoreUnreachable):  # the switchover has happened all the same
-        yield from _listed(context, parameters, cluster_view.render((context.read_cluster(result["cluster"]),)))
+        yield from _listed(
+            context, parameters, cluster_view.render((pictures.draw(context.read_cluster(result["cluster"])),))
+        )
 
 
 def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "") -> Answer:

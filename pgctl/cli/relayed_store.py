@@ -40,13 +40,12 @@ class RelayedStore(Store):
         self._client = client
         self._last: Snapshot | None = None
         self._alarms: tuple[Alarm, ...] = ()
-        self.etcd_members: tuple[EtcdStatus, ...] = ()
 
-    def _read(self, budget: Seconds) -> RelayedReading:
+    def _read(self, budget: Seconds, path: str = schema.DCS) -> RelayedReading:
         """Returns the first reading that an agent sends. Raises StoreUnreachable, and ConfigError for a useless file."""
         failures: dict[str, CallResult] = {}
         for left in retry.attempts(budget, self._clock):
-            for answer in self._ask(Seconds(min(left, _ROUND))):
+            for answer in self._ask(Seconds(min(left, _ROUND)), path):
                 url = answer.call.api_url
                 if answer.response is not None and (reading := relay.read(answer.response.text)) is not None:
                     self._agents = [url, *(other for other in self._agents if other != url)]
@@ -58,13 +57,13 @@ class RelayedStore(Store):
                 break
         raise _error_for(tuple(failures.values()))
 
-    def _ask(self, budget: Seconds) -> Iterator[CallResult]:
+    def _ask(self, budget: Seconds, path: str) -> Iterator[CallResult]:
         """Yields the result of each agent as it comes. The next agent is asked once one has failed, or is slow."""
         end = self._end(budget)
         results: queue.SimpleQueue[CallResult] = queue.SimpleQueue()
 
         def ask(url: str) -> None:
-            call = ApiCall(urlsplit(url).netloc, url, "GET", schema.DCS, is_poll=True)
+            call = ApiCall(urlsplit(url).netloc, url, "GET", path, is_poll=True)
             results.put(self._client.call_all((call,), budget=Seconds(end - self._clock.now()))[0])
 
         awaited = len(self._agents)
@@ -85,9 +84,13 @@ class RelayedStore(Store):
         elif self._scope != reading.scope:
             items = {}
         self._alarms = reading.alarms
-        self.etcd_members = reading.etcd_members
         self._last = Snapshot(items, Revision(self._last.revision + 1 if self._last else 1))  # it counts the readings
         return self._last
+
+    def poll_etcd(self, budget: Seconds) -> tuple[tuple[EtcdStatus, ...], float]:
+        """Has an agent poll the members of etcd, and returns them with their age in seconds. Raises as `snapshot` does."""
+        reading = self._read(budget, schema.DCS_WITH_ETCD)
+        return reading.etcd_members, reading.etcd_age
 
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
         return self._alarms

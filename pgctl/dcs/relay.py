@@ -16,6 +16,8 @@ _AS_STORED = frozenset({
     keys.PROMOTION, keys.UPGRADE,
 })  # fmt: skip
 """The keys without secrets. A new key is not passed on until it is listed."""
+_POLLED_EVERY = 30.0
+"""Seconds between the polls of an agent that does not say when it made its last one."""
 
 
 class RelayedReading(NamedTuple):
@@ -25,6 +27,8 @@ class RelayedReading(NamedTuple):
     snapshot: Snapshot
     alarms: tuple[Alarm, ...] = ()
     etcd_members: tuple[EtcdStatus, ...] = ()
+    etcd_age: float = 0.0
+    """The agent has polled `etcd_members` so many seconds ago."""
 
 
 def write(reading: RelayedReading) -> str:
@@ -40,6 +44,7 @@ def write(reading: RelayedReading) -> str:
             "keys": items,
             "alarms": [alarm._asdict() for alarm in reading.alarms],
             "etcd_members": [member._asdict() for member in reading.etcd_members],
+            "etcd_age_s": round(reading.etcd_age, 3),
         }
     )
 
@@ -63,6 +68,7 @@ def read(text: str) -> RelayedReading | None:
         Snapshot(items, Revision(0)),
         tuple(json_values.record(Alarm, row) for row in json_values.rows(document.get("alarms"))),
         tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
+        json_values.seconds(document.get("etcd_age_s", _POLLED_EVERY)) or 0.0,
     )
 
 

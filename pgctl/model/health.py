@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping
 from pgctl.model.cluster import Cluster
 from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
+from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration
 
 SILENT = "silent"
@@ -20,6 +21,17 @@ def is_leading(member: Member | None) -> bool:
 def is_streaming(member: Member | None) -> bool:
     """Whether its server runs and receives WAL from its upstream."""
     return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
+
+
+def reports_stream(version: str) -> bool:
+    """Whether that release of Patroni publishes `replication_state`."""
+    return tuple(map(json_values.number, version.split("."))) >= (3, 0, 4)
+
+
+def omits_stream(member: Member) -> bool:
+    """Whether it may stream although its key does not say so."""
+    is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
+    return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
 
 
 def catches_up_later(member: Member | None) -> bool:

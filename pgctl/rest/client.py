@@ -11,7 +11,7 @@ An answer counts, and a request is sent, only if the agent at the address is the
 Patroni says who it is only in its status, so every other call to a member asks for that first.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import urlsplit
@@ -39,6 +39,8 @@ _SHARE_TO_IDENTIFY = 0.9
 """An agent has this share of a call's time to say who it is, so that the caller still learns that nothing was sent."""
 _CERTIFICATE_HAS_EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
+_KNOCK = Seconds(0.5)
+"""Time for a server to accept a connection."""
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """Answered by one byte before any login. Source: PostgreSQL 15, 55.7 Message Formats."""
 
@@ -115,6 +117,12 @@ class PendingCall:
         if isinstance(self._sending, CallResult):
             return self._sending
         return self._sending.result() if self._sending.ended.wait(wait) else None
+
+
+def listening(client: "MemberClient", members: Sequence[Member], statuses: Iterable[PeerStatus]) -> frozenset[str]:
+    """Returns the members whose agents gave no answer, and whose servers accept connections. Their hosts are not lost."""
+    silent = {status.name for status in statuses if not (status.answered or status.refused or status.other_agent)}
+    return frozenset(each.name for each in members if each.name in silent and client.listens(each.conn_url or "", _KNOCK))
 
 
 class MemberClient:

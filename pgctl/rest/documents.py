@@ -1,12 +1,18 @@
-"""Builds the document of `GET /cluster`, which the command line also shows as JSON. Pure."""
+"""Writes and reads the document of `GET /cluster`. Pure."""
 
-from pgctl.model import addresses
+from collections.abc import Mapping
+
+from pgctl.model import addresses, health
 from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Cluster
+from pgctl.model import picture as pictures
+from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.documents import member as member_document
+from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
-from pgctl.model.settings import SyncMode
+from pgctl.model.member import Member, MemberName, Role
+from pgctl.model.settings import Settings, StandbyCluster, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values import json_values
 
 
 def cluster(reading: Cluster) -> dict[str, object]:
@@ -30,17 +36,8 @@ def scheduled_switchover(reading: Cluster) -> dict[str, object]:
     return {"scheduled_switchover": {key: value for key, value in switchover.items() if value}}
 
 
-def role(reading: Cluster, name: str) -> str:
-    """Derives `leader`, `standby_leader`, `sync_standby`, `quorum_standby` or `replica`, ignoring the member's own role."""
-    if name == reading.leader_name:
-        return "standby_leader" if reading.settings.standby_cluster is not None else "leader"
-    if reading.settings.synchronous and reading.sync.active and reading.sync.is_standby(name):
-        return "quorum_standby" if reading.settings.synchronous_mode is SyncMode.QUORUM else "sync_standby"
-    return "replica"
-
-
 def _member(reading: Cluster, member: Member) -> dict[str, object]:
-    derived = role(reading, member.name)
+    derived = pictures.role(reading, member.name)
     state = member.state if derived == "leader" else member.replication_state or member.state
     document: dict[str, object] = {
         "name": member.name,
@@ -66,3 +63,28 @@ def _position(prefix: str, at: Lsn | None, optime: Lsn) -> dict[str, object]:
     """`lsn` and `lag`; both `unknown` for a position that is missing or zero."""
     shown: tuple[object, object] = (lsns.show(at), lsns.lag(optime, at)) if at else ("unknown", "unknown")
     return {f"{prefix}lsn": shown[0], f"{prefix}lag": shown[1]}
+
+
+def read_cluster(scope: str, document: Mapping[str, object]) -> Cluster:
+    """Returns what the document says of the members and their roles. It has few of the settings."""
+    rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
+    roles = {name: str(row.get("role")) for name, row in rows.items()}
+    leader = next((name for name, role in roles.items() if role.endswith("leader")), None)
+    standbys = tuple(name for name, role in roles.items() if role.endswith("_standby"))
+    mode = SyncMode.QUORUM if "quorum_standby" in roles.values() else SyncMode.ON
+    settings = Settings(
+        pause=bool(document.get("pause")),
+        synchronous_mode=mode if standbys else SyncMode.OFF,
+        standby_cluster=StandbyCluster() if Role.STANDBY_LEADER in roles.values() else None,
+    )
+    members = tuple(_read_member(scope, name, row) for name, row in rows.items())
+    holder = Leader(MemberName(leader), Revision(0)) if leader else None
+    return Cluster(scope, holder, members, settings=settings, sync=SyncState(leader, standbys))
+
+
+def _read_member(scope: str, name: str, row: Mapping[str, object]) -> Member:
+    host = json_values.text(row.get("host"))
+    url = addresses.postgres_url(host, json_values.integer(row.get("port")) or 5432) if host else None
+    return member_document.from_mapping(name, {**row, "conn_url": url})._replace(
+        state=health.SILENT, cluster=ClusterId(scope)
+    )

@@ -65,7 +65,7 @@ class Extension(NamedTuple):
 
 def stored(find: Callable[[Cluster, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if the DCS has answered."""
-    return lambda reading: find(reading.current(reading.cluster), reading) if reading.cluster else ()
+    return lambda reading: find(reading.picture.cluster, reading) if reading.cluster else ()
 
 
 def _store(reading: Reading) -> Iterator[Finding]:
@@ -160,7 +160,7 @@ CHECKS = (
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           stored(cluster.candidate), _RISK),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
-    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _RISK),
+    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
     Check("next-start", _ERROR, "It keeps its former configuration, and stays down after a crash or a reboot.",
           partial(failures.of_work, Subject.FILES), _PROBLEM),

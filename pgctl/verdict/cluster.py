@@ -102,7 +102,7 @@ def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]
         return member._replace(problems=tuple(each for each in member.problems if _message(each) not in quoted))
 
     members = tuple(shortened(member) if member.problems else member for member in cluster.members)
-    return availability.problems_by_member(cluster._replace(members=members))
+    return availability.problems_by_member(reading.picture._replace(cluster=cluster._replace(members=members)))
 
 
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
@@ -138,7 +138,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
-    if able := reading.outcome(cluster).candidates:
+    if able := reading.outcome.candidates:
         return f"wait for {' or '.join(able)} to take over. If that does not happen, `{explain}` says why"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
     complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
@@ -192,7 +192,7 @@ _SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replicati
 
 def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the other members' problems, as `list --check` does."""
-    has_upstream = reading.listening or any(_serves(each) and not each.probe_failure for each in reading.statuses.values())
+    has_upstream = any(_serves(each) and not each.probe_failure for each in reading.statuses.values())
     of_leader = (("leader", ""), *((check, reading.last_leader) for check in ("agent", "probe")))
     for name, problems in _problems(cluster, reading).items():
         member = cluster.member(name)
@@ -223,8 +223,8 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
 
 def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Checks that a standby could take over if the leader failed now."""
-    outcome = reading.outcome(cluster)
-    if cluster.leader_name is None or outcome.candidates:
+    outcome = reading.outcome
+    if cluster.leader_name is None or outcome.candidates or reading.in_doubt:
         return
     alone = len(cluster.members) < 2 and not health.silent(cluster)
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(outcome.blockers.items()) if blocker)
@@ -239,12 +239,12 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
-    reported = availability.problems_by_member(cluster).keys()
-    for name, blocker in sorted(reading.outcome(cluster).blockers.items()) if cluster.leader else ():
+    reported = availability.problems_by_member(reading.picture).keys()
+    for name, blocker in sorted(reading.outcome.blockers.items()) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
-        if name in reported or not reading.statuses[name].answered:
+        if name in reported or cluster.upgrade.apart(name) or not reading.statuses[name].answered:
             continue
         yield Finding(
             f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.command("explain", name), name

@@ -17,7 +17,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import checks, commits, failures, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Impact
 from pgctl.verdict.finding import Finding, Severity
-from pgctl.verdict.reading import Reading
+from pgctl.verdict.reading import CURRENT, Reading
 from pgctl.verdict.sites import SiteLoss
 
 COMMITS = "Commits"
@@ -72,6 +72,13 @@ class Verdict(NamedTuple):
     @property
     def headline(self) -> str:
         return f"{self.scope}: {self.level}. {self.summary}"
+
+    @property
+    def check_errors(self) -> tuple[str, ...]:
+        """Returns why `list --check` fails. It passes only if the cluster is known to serve, and has no problem."""
+        lines = tuple(finding.one_line for finding in self.problems)
+        serves = self.level in (Level.HEALTHY, Level.DEGRADED)
+        return lines if lines or serves else (f"{self.level}. {self.summary}",)
 
     @property
     def needs_person(self) -> tuple[Finding, ...]:
@@ -229,14 +236,14 @@ def writes(reading: Reading) -> Writes:
     """
     if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
         obstacle = _why_not_serving(primary) or commits.why_waiting(reading.known, primary) or proxies.blocked(reading)
+        if obstacle is None and primary.name in reading.listening:
+            return Writes(True, f"the agent of {primary.name} is unreachable, and its server answers", primary)
         return Writes(obstacle is None, obstacle or "", primary)
     if _is_standby_cluster(reading):
         return Writes(False, "this cluster follows another one")
 
     leader_name = reading.last_leader
     leader = reading.statuses.get(leader_name)
-    if reading.listening:
-        return Writes(True, f"the agent of {leader_name} is unreachable, and its server answers")
     # A standby reports failsafe mode only if the leader has just asked for its promise, so the leader still runs.
     in_failsafe_mode = reading.cluster is None and any(answer.failsafe for answer in reading.answers)
     if leader is None and in_failsafe_mode:
@@ -274,9 +281,11 @@ def failover(reading: Reading) -> Failover:
         return Failover("not possible while the DCS does not answer")
     if cluster.settings.pause:
         return Failover("off: the cluster is in maintenance mode")
-    outcome = reading.outcome(cluster)
+    outcome = reading.outcome
     if not outcome.blockers:  # every standby has an entry there, even an eligible one
         return Failover("not possible: there is no standby")
+    if not outcome.candidates and reading.in_doubt:
+        return Failover(f"unknown: the server of {' and '.join(reading.in_doubt)} answers, and its agent does not")
     if not outcome.candidates:
         reasons = (f"{name} {blocker.text}" for name, blocker in sorted(outcome.blockers.items()) if blocker)
         return Failover("not possible: " + "; ".join(reasons))
@@ -284,6 +293,8 @@ def failover(reading: Reading) -> Failover:
         return Failover(f"not possible: {cluster.alarms[0].problem}")
     if cluster.leader_name and (shortfall := reading.quorum_without(cluster.leader_name)):
         return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
+    if cluster.leader_name and reading.quorum_without(cluster.leader_name, *reading.votes_in_doubt):
+        return Failover(f"unknown: it needs etcd on {' and '.join(reading.votes_in_doubt)}, whose host does not answer")
     return _ready_failover(reading, cluster, outcome)
 
 
@@ -292,6 +303,8 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
     wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
     awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
     ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
+    if outcome.candidates[0] in reading.listening:
+        ready += f", by what {outcome.candidates[0]} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
     loss = _describe_loss(cluster, outcome)
 
     leader = reading.by_name.get(reading.last_leader)
@@ -340,8 +353,12 @@ def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
 def _dcs_line(reading: Reading) -> tuple[tuple[str, str], ...]:
     if reading.cluster is None:
         return (("DCS", "does not answer"),)
-    answering = sum(not vote.problem for vote in reading.votes)
-    return (("etcd", f"{answering} of {len(reading.votes)} members"),) if reading.votes else ()
+    if not reading.votes:
+        return ()
+    answering = sum(not vote.problem for vote in reading.votes) - len(reading.votes_in_doubt)
+    age = f", {show_duration(reading.votes_age)} ago" if reading.votes_age > CURRENT else ""
+    unknown = f"; unknown on {', '.join(reading.votes_in_doubt)}" if reading.votes_in_doubt else ""
+    return (("etcd", f"{answering} of {len(reading.votes)} members{age}{unknown}"),)
 
 
 # --- the last change of the leader ------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from pgctl.model.error_messages import Subject
 from pgctl.model.member import Role, State
 from pgctl.model.observations import WalPositions
 from pgctl.model.peer_status import AccessProblem, PeerStatus
+from pgctl.model.picture import Source
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
@@ -36,11 +37,13 @@ _SIZES = (
 def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
-    `from_here` selects those that say more about the caller than about the cluster: see `Reading.statuses`.
+    `from_here` selects those for which the picture goes by the DCS, because they may be unreachable only for the caller.
     """
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
-        if not answer.answered and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
+        shown = reading.picture.members.get(answer.name)
+        by_key = shown is not None and shown.source is Source.DCS
+        if not answer.answered and answer.name not in silent and from_here is by_key:
             does = "answers, and refuses this command" if answer.refused else "is unreachable"
             refusal = reading.refusal(answer.name)
             yield Finding(
@@ -58,6 +61,13 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
         return _ACCESS_FIXES[answer.access_problem]
     if answer.other_agent:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
+    shown = reading.picture.members.get(answer.name)
+    if shown is not None and shown.source is Source.DCS and shown.member.api_url:
+        runs = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
+        return (
+            f"check whether a firewall blocks {shown.member.api_url}: {runs} has reported to the DCS within the last "
+            f"{show_duration(shown.age or 0)}. Otherwise read {agent_advice.log(reading.picture.cluster, answer.name)}"
+        )
     return agent_advice.find_cause(reading.known, answer.name)
 
 

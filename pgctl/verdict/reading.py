@@ -9,12 +9,13 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_assessment, election, events, failover_outcome, health
+from pgctl.model import election, events, failover_outcome
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.failover_outcome import Outcome
-from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import Picture, Source
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import Failure, PgctlError
@@ -22,6 +23,8 @@ from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
 """Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
+CURRENT = 2.0
+"""Seconds for which a poll of etcd's members counts as one that the caller has made itself."""
 
 
 class Certificate(NamedTuple):
@@ -77,12 +80,20 @@ class Reading:
     host: LocalAgent | None = None
     votes: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if it runs on the cluster's own hosts."""
-    listening: bool = False
-    """The leader's agent does not answer, and its server does."""
+    listening: frozenset[str] = frozenset()
+    """The agents of these members do not answer, and their servers do."""
     last: Cluster | None = None
     """The cluster as it was last known, while the DCS does not answer."""
     own_etcd: bool = False
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
+    votes_age: float = 0.0
+    """An agent has polled `votes` so many seconds ago."""
+
+    @cached_property
+    def picture(self) -> Picture:
+        """What follows for each member from the DCS and the answers."""
+        known = self.known or Cluster(self.scope)
+        return pictures.draw(known, self.answers, self.listening, dcs_answers=self.cluster is not None)
 
     @cached_property
     def by_name(self) -> Mapping[str, PeerStatus]:
@@ -95,15 +106,33 @@ class Reading:
     @property
     def last_leader(self) -> str:
         """The leader, or the last one if there is none; empty if that is unknown."""
-        return health.last_leader(self.known) if self.known else ""
+        return self.picture.last_leader
 
     @cached_property
     def statuses(self) -> Mapping[str, PeerStatus]:
-        """Each member's answer. Its key in the DCS stands in if it was not asked, or cannot be asked from here."""
-        cut_off = not any(answer.answered for answer in self.answers)
-        stored = {str(each.name): election.stored_status(each) for each in self.cluster.members} if self.cluster else {}
-        heard = {each.name: each for each in self.answers if each.name not in stored or not (cut_off or each.refused)}
-        return {**stored, **heard}
+        """Each member's answer, for the election. Its key stands in where the picture goes by that."""
+        by_key = (each for each in self.picture.members.values() if each.source is Source.DCS)
+        stored = {each.name: election.stored_status(each.member) for each in by_key if each.name not in self.in_doubt}
+        return {**self.by_name, **stored}
+
+    @cached_property
+    def in_doubt(self) -> tuple[str, ...]:
+        """The standbys whose servers answer, and of which it is unknown whether they could take part in an election.
+
+        A refused connection comes from a firewall, or from an agent that has ended. A standby needs no open port to take
+        over, but with quorum commit it needs one to vote.
+        """
+        if self.cluster is None:
+            return ()
+        standbys = sorted(self.listening - {self.cluster.leader_name})
+        return tuple(name for name in standbys if self.by_name[name].unserved or self.cluster.sync.quorum)
+
+    @cached_property
+    def votes_in_doubt(self) -> tuple[str, ...]:
+        """The members of etcd that answered an earlier poll, and whose hosts give no sign of life now."""
+        silent = (each.name for each in self.picture.members.values() if each.source is Source.NONE)
+        lost = {name for name in silent if name not in self.by_name or not self.by_name[name].unserved}
+        return tuple(vote.name for vote in self.votes if self.votes_age > CURRENT and not vote.problem and vote.name in lost)
 
     def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
@@ -121,29 +150,18 @@ class Reading:
         hint = failure.hint or "Fix the cause that the message names, and start the agent."
         return ErrorMessage(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=at, last=at)
 
-    def current(self, cluster: Cluster) -> Cluster:
-        """The cluster with the positions that the standbys have now.
-
-        A standby's key is up to a loop_wait older than the leader's position, so after a WAL switch it seems 16 MB behind.
-        """
-        answers, leader = self.by_name, self.by_name.get(cluster.leader_name or "")
-
-        def advanced(member: Member) -> Member:
-            now = data_assessment.received(answers.get(member.name) or PeerStatus(member.name, False), leader)
-            return member._replace(receive_lsn=max(now, member.receive_lsn)) if member.receive_lsn else member
-
-        return cluster._replace(members=tuple(map(advanced, cluster.members)))
-
-    def outcome(self, cluster: Cluster) -> Outcome:
+    @cached_property
+    def outcome(self) -> Outcome:
         """What happens if the leader fails now, or does since it has."""
-        return failover_outcome.if_leader_fails(cluster, self.statuses)
+        return failover_outcome.if_leader_fails(self.picture.cluster, self.statuses)
 
-    def quorum_without(self, name: str) -> str | None:
-        """Returns how etcd would lose its quorum with the host of that member, or None if it would keep it."""
+    def quorum_without(self, *names: str) -> str | None:
+        """Returns how etcd would lose its quorum with the hosts of these members, or None if it would keep it."""
         answering = {vote.name for vote in self.votes if not vote.problem}
-        if name not in answering or len(answering) - 1 > len(self.votes) // 2:
+        left = answering.difference(names)
+        if left == answering or len(left) > len(self.votes) // 2:
             return None
-        return f"etcd would lose its quorum: {len(answering) - 1} of its {len(self.votes)} members would be left"
+        return f"etcd would lose its quorum: {len(left)} of its {len(self.votes)} members would be left"
 
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""

@@ -11,6 +11,7 @@ from pgctl.model import hazards, health, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
+from pgctl.model.picture import Source
 from pgctl.verdict import commits, failures, judge
 from pgctl.verdict.judge import Failover, Level
 from pgctl.verdict.reading import Reading
@@ -23,7 +24,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    shortfall = reading.quorum_without(name)
+    shortfall = reading.quorum_without(name, *reading.votes_in_doubt)
     if name == cluster.leader_name:
         role = _of_leader(reading, cluster, judge.failover(replace(reading, votes=())))  # etcd has a sentence of its own
     else:
@@ -39,9 +40,18 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
 
 
 def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
-    """The standbys that stream by their own answers."""
-    found = (each for each in reading.answers if each.state == State.RUNNING and each.name != cluster.leader_name)
-    return {each.name for each in found if each.report.replication_state == "streaming"}
+    """The standbys that have answered, and stream."""
+    answering = (each for each in reading.picture.members.values() if each.source is Source.ANSWER)
+    return {each.name for each in answering if each.streams and each.name != cluster.leader_name}
+
+
+def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
+    """Whether the cluster may depend on that standby. One that gives no answer counts until its key says otherwise."""
+    member = cluster.member(name)
+    shown = reading.picture.members.get(name)
+    if shown is not None and shown.source is not Source.NONE:
+        return shown.streams is not False
+    return member is not None and (health.is_streaming(member) or health.omits_stream(member))
 
 
 def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
@@ -57,6 +67,8 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
         yield f"it is the leader, and failover is {failover.text}"
         return
     best = failover.candidates[0]
+    if not reading.statuses[best].answered:
+        yield f"{best} would have to take over, and its agent does not answer"
     if wait := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can release it earlier
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.untried(reading.statuses[best]):
@@ -73,7 +85,7 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
             yield "no leader runs, and this member may be needed to take over"
-    elif name not in streaming and not (health.is_streaming(cluster.member(name)) and not reading.by_name[name].answered):
+    elif not _may_stream(reading, cluster, name):
         return
     elif _commits_would_wait(reading, cluster, name):
         yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"

@@ -12,7 +12,6 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.verdict import availability
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
@@ -234,7 +233,7 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
     cluster.query(leader, "DELETE FROM precious")
     assert "do not stream from it yet" not in switch_to(cluster, candidate)
     cluster.query(candidate, "CREATE TABLE more AS SELECT generate_series(1, 50000)")
-    cluster.wait("it is far behind", lambda: availability.lag(cluster.read(), cluster.member(delayed)) > 1 << 20)
+    cluster.wait("it is far behind", lambda: cluster.read().status.optime - cluster.member(delayed).xlog_location > 1 << 20)
     cluster.wait("there is no problem", lambda: cluster.pgctl("list", "--check").returncode == 0)
     assert f"{delayed}: it is delayed by 60 min" in cluster.pgctl("list").stdout
     assert cluster.query(delayed, "SELECT id FROM precious") == [(1,)]

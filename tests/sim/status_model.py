@@ -55,6 +55,6 @@ def take(world: Any) -> None:
     hidden = leader in nodes and not any(each.answered for each in answers if each.name == leader)
     listening = hidden and nodes[leader].server.running and not nodes[leader].server.still
     now = datetime.fromtimestamp(world.clock.wall(), UTC)
-    found = judge.judge(Reading("sim", now, cluster, answers=answers, listening=listening))
+    found = judge.judge(Reading("sim", now, cluster, answers=answers, listening=frozenset({leader} if listening else ())))
     text, candidates, lossless = found.failover
     world.note(StatusTaken(world.now, found.level, leader, text, candidates, lossless, cluster.settings.ttl))

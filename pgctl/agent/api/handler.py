@@ -60,6 +60,8 @@ _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
+_VOTES_WITHIN = 2.5
+"""Seconds for a poll of etcd's members, of which one may be lost."""
 _CATALOGS_WITHIN = 0.25
 _TRIALS_WITHIN = Seconds(4.5)
 _ALL_TRIALS_WITHIN = 12.0
@@ -202,6 +204,9 @@ class RequestHandler:
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
         if request.endpoint == schema.DCS and request.method in schema.READS:
+            if requester.dcs_snapshot is not None and "etcd" in request.query:
+                with suppress(Refused):  # the answer then has the last poll, with its age
+                    yield from self._in("etcd", self._published_state.renew_votes, _VOTES_WITHIN)
             return (yield from self._in("documents", partial(self._relay, requester.dcs_snapshot)))
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
@@ -232,7 +237,8 @@ class RequestHandler:
             return Reply(403, "only an access file may read the DCS through an agent")
         state = self._published_state.read()
         alarms = state.cluster.alarms if state.cluster else ()
-        return Reply(200, relay.write(RelayedReading(state.scope, snapshot, alarms, state.votes)), JSON)
+        reading = RelayedReading(state.scope, snapshot, alarms, state.votes, self.clock.now() - state.votes_at)
+        return Reply(200, relay.write(reading), JSON)
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""

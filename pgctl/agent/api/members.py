@@ -14,33 +14,28 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
-from pgctl.rest.client import MemberClient
+from pgctl.rest.client import MemberClient, listening
 
 _GOOD_FOR = 1.0
 """Seconds for which an answer is reused."""
 _PATIENCE = Seconds(1.0)
-_KNOCK = Seconds(0.5)
-"""Time for a server to accept a connection."""
 _WATCHED = 10.0
 """Two rounds of answers are compared only if they are at most so many seconds apart."""
 
 
 class Heard(NamedTuple):
     """`statuses`: of all members but this one, by name. `silent_since`: when those that are unreachable answered last, or
-    were first found unreachable. `listening`: an unreachable leader whose server still accepts connections. `refused_since`:
+    were first found unreachable. `listening`: those of them whose servers still accept connections. `refused_since`:
     when one of them was last seen as a primary, if none is now.
     """
 
     at: Instant = Instant(0)
     statuses: Mapping[str, PeerStatus] = MappingProxyType({})
     silent_since: Mapping[str, Instant] = MappingProxyType({})
-    listening: str = ""
+    listening: frozenset[str] = frozenset()
     refused_since: Instant | None = None
-
-    @property
-    def primary(self) -> bool:
-        """Whether one of them seems to be a primary."""
-        return bool(self.listening) or any(status.primary for status in self.statuses.values())
+    primary: bool = False
+    """One of them seems to be a primary."""
 
 
 NO_ANSWERS = Heard()
@@ -70,9 +65,9 @@ class Members:
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
         known = last if began - last.at < _WATCHED else NO_ANSWERS
         since = {name: last.silent_since.get(name, known.at if name in known.statuses else began) for name in silent}
-        leader = cluster.leader_member
-        hidden = leader is not None and leader.name in silent and self._client.listens(leader.conn_url or "", _KNOCK)
-        heard = Heard(self._clock.now(), statuses, since, leader.name if leader and hidden else "")
+        servers = listening(self._client, cluster.members, answers)
+        primary = cluster.leader_name in servers or any(status.primary for status in answers)
+        heard = Heard(self._clock.now(), statuses, since, servers, primary=primary)
         return heard if heard.primary else heard._replace(refused_since=known.at if known.primary else last.refused_since)
 
 

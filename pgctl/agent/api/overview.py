@@ -1,7 +1,7 @@
 """`GET /overview`: whether writes work, who is the leader, who could take over and why the others could not, and how each
 member is.
 
-The members' current answers take precedence over the DCS, which lists a lost leader until its lease expires. Pure.
+It is the verdict and the picture of the cluster, as JSON. Pure.
 """
 
 import json
@@ -14,12 +14,13 @@ from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import event_text, health
-from pgctl.model import lsn as lsns
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
 from pgctl.model.events import Reported
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import MemberPicture, Picture
 from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
@@ -42,9 +43,13 @@ def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuse
 
 def cluster_document(cluster: Cluster) -> Document:
     """Returns the document of `GET /cluster`, with the members' problems if they have any."""
-    troubled = availability.problems_by_member(cluster)
-    problems = [{"member": name, "problem": problem} for name, found in troubled.items() for problem in found]
+    problems = _member_problems(pictures.draw(cluster))
     return documents.cluster(cluster) | ({"problems": problems} if problems else {})
+
+
+def _member_problems(picture: Picture) -> list[Mapping[str, object]]:
+    troubled = availability.problems_by_member(picture)
+    return [{"member": name, "problem": problem} for name, found in troubled.items() for problem in found]
 
 
 def last_leader(snapshot: AgentSnapshot) -> str:
@@ -58,7 +63,17 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall) -> 
     if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):  # Patroni records none
         cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported(former)))
     answers, date = tuple(all_statuses(snapshot, heard, now).values()), datetime.fromtimestamp(wall, UTC)
-    found = Reading(snapshot.scope, date, cluster, None, answers, None, snapshot.votes, bool(heard.listening))
+    found = Reading(
+        snapshot.scope,
+        date,
+        cluster,
+        None,
+        answers,
+        None,
+        snapshot.votes,
+        heard.listening,
+        votes_age=now - snapshot.votes_at,
+    )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return found
     others = [each for each in heard.statuses.values() if each.answered]
@@ -105,7 +120,8 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         document["votes"] = {"text": describe(snapshot.votes), "each": [vote._asdict() for vote in snapshot.votes]}
     if cluster is None:
         return document
-    stored = cluster_document(known.current(cluster))
+    picture = known.picture
+    stored = documents.cluster(picture.cluster)
     document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)
@@ -114,13 +130,12 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         event_text.document(cluster.journal, change) if (change := judge.last_change(cluster)) else None
     )
     document["takeover"] = _takeover(cluster, heard, known, now)
-    end = max((each.lsn for each in statuses.values() if each.primary and each.lsn), default=cluster.status.optime)
     listed = {str(each["name"]): each for each in _mappings(stored["members"])}
     document["members"] = [
-        _member(listed.get(member.name, {"name": member.name}), statuses.get(member.name), heard, end, now)
-        for member in sorted(health.with_silent(cluster), key=lambda member: member.name)
+        _member(listed.get(name, {"name": name}), shown, statuses.get(name), heard, now)
+        for name, shown in sorted(picture.members.items())
     ]
-    document["problems"] = _problems(cluster, heard, statuses, _mappings(stored.get("problems")))
+    document["problems"] = _problems(picture.cluster, heard, statuses, _member_problems(picture))
     return document
 
 
@@ -130,19 +145,28 @@ def _mappings(value: object) -> list[Mapping[str, object]]:
 
 def _takeover(cluster: Cluster, heard: Heard, known: Reading, now: Instant) -> Document:
     """Why each member could not take over (empty if it could), and `within_s`: when a lost leader's lease expires."""
-    blockers = sorted(known.outcome(cluster).blockers.items())
-    found: Document = {"members": [{"name": name, "why": blocker.text if blocker else ""} for name, blocker in blockers]}
+    blockers = sorted(known.outcome.blockers.items())
+    found: Document = {
+        "members": [
+            {"name": name, "why": blocker.text if blocker else ""}
+            for name, blocker in blockers
+            if name != cluster.leader_name
+        ]
+    }
     leader = cluster.leader_name or ""
-    if leader in heard.silent_since and leader != heard.listening:
+    if leader in heard.silent_since and leader not in heard.listening:
         found["within_s"] = round(max(0.0, heard.silent_since[leader] + cluster.settings.ttl - now))
     return found
 
 
 def _member(
-    listed: Mapping[str, object], status: PeerStatus | None, heard: Heard, end: int, now: Instant
+    listed: Mapping[str, object], shown: MemberPicture, status: PeerStatus | None, heard: Heard, now: Instant
 ) -> Mapping[str, object]:
-    """The member's row in the DCS, with its own answer."""
-    found, name = dict(listed), str(listed["name"])
+    """The member's row of `/cluster`, with what the picture and its own answer add."""
+    name = shown.name
+    lags = {"lag": shown.lag.receive, "receive_lag": shown.lag.receive, "replay_lag": shown.lag.replay}
+    found = dict(listed) | {key: "unknown" for key in lags if key in listed}
+    found |= {key: lag for key, lag in lags.items() if lag is not None}
     if status is None or not answered(status):
         why = {"problem": status.problem} if status is not None and status.problem else {}
         found |= {"state": health.SILENT, "answers": False, **why}
@@ -151,16 +175,13 @@ def _member(
         return found | {"answers": True, "problem": status.problem}
     found |= member_report.write_fields(status.report, "disk", "wal_kept", "last_backup")
     found["lag_record"] = member_report.write_fields(status.report, "lag").get("lag", [])
-    found |= {"answers": True, "state": status.report.replication_state or status.state, "primary": status.primary}
+    found |= {"answers": True, "state": shown.member.replication_state or status.state, "primary": status.primary}
     if listed.get("role") == "leader" and status.state == State.RUNNING and not status.primary:
         found["state"] = "read-only"
     if status.timeline:
         found["timeline"] = status.timeline
     if status.primary:
         return {key: value for key, value in found.items() if not key.endswith(("lag", "lsn"))}
-    if status.replayed is not None and end:
-        found["replay_lag"] = lsns.lag(end, status.replayed)
-        found["receive_lag"] = lsns.lag(end, status.received or status.replayed)
     return found
 
 

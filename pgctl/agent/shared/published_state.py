@@ -57,6 +57,7 @@ class AgentSnapshot:
     leader_position_at: Callable[[Instant], int] = lambda moment: 0
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
+    votes_at: Instant = Instant(0)
     alerts: Mapping[str, object] | None = None
     observations: MemberReport = MemberReport()
     contact: Contact = Contact()
@@ -106,7 +107,10 @@ class PublishedState:
         """It is replaced whenever a view or a promotion is published."""
         self._awaiting: deque[Callable[[object], None]] = deque(maxlen=_MOST_AWAITING)
         self.votes: tuple[EtcdStatus, ...] = ()
-        """The voting members of etcd, and whether each answers."""
+        """The voting members of etcd, and whether each answered at `votes_at`."""
+        self.votes_at = now
+        self.renew_votes: Callable[[], None] = lambda: None
+        """Polls the members of etcd for somebody who asks, unless that has just been done."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
@@ -198,6 +202,7 @@ class PublishedState:
             view=view,
             lease=self._lease.read(),
             promise=self._promise.read(),
+            votes_at=self.votes_at,
             votes=self.votes,
             alerts=self.alerts,
             observations=self.observations,

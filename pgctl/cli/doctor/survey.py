@@ -1,24 +1,23 @@
 """Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.views import without_store
 from pgctl.model import health
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
-from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.verdict import judge
-from pgctl.verdict.judge import Verdict
+from pgctl.rest.client import listening
 from pgctl.verdict.reading import Reading
 
 _ALL_TRIALS = 600.0
 _SLOW_TRIALS = 4.5
 """Seconds. An answer that comes much later would look like one from a host whose clock is ahead."""
-_KNOCK = Seconds(0.5)
-"""Time for a server to accept a connection."""
+_CLUSTERS_AT_ONCE = 32
 
 
 def read(context: CommandContext, scope: str, *, trials: bool = True, patience: float = _ALL_TRIALS) -> Reading:
@@ -27,7 +26,7 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
     With `trials` the members repeat theirs. Those with many databases get `patience` more seconds.
     """
     try:
-        cluster = context.with_alarms(context.read_cluster(scope))
+        cluster = context.with_alarms(context.read_keys(scope))
         reading = with_answers(context, cluster, trials=trials)
         slow = {answer.name for answer in reading.answers if answer.report.trials_under_way}
         if not trials or not slow:
@@ -48,23 +47,33 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     budget = context.budget(within)
+    members = health.with_silent(cluster)
     answers = context.client.status(
-        health.with_silent(cluster), budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
+        members, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )
-    leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.answered}
-    replaced = {answer.name for answer in answers if answer.other_agent}
-    hidden = leader is not None and bool(answered) and leader.name not in answered | replaced
-    listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
-    votes = own_hosts.read_etcd_members(context)
-    return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)
+    if trials and any(each.lag.replay for each in pictures.draw(cluster, answers).members.values()):
+        # Each member has read its position after its own trials, so the lag may be only the WAL of the time between.
+        answering = [member for member, answer in zip(members, answers, strict=True) if answer.answered]
+        again = {each.name: each for each in context.client.status(answering, budget=budget, path=schema.DETAILED_FOR_POLLS)}
+        answers = tuple(again.get(answer.name, answer) for answer in answers)
+    any_answer = any(answer.answered for answer in answers)
+    servers = listening(context.client, cluster.members, answers) if any_answer else frozenset()
+    votes, votes_age = own_hosts.read_etcd_members(context)
+    return Reading(cluster.scope, now, cluster, None, answers, None, votes, servers, votes_age=votes_age)
 
 
-def verdict(context: CommandContext, cluster: Cluster, *, quick: bool = False) -> Verdict:
-    """Judges a cluster that was just read. If this user cannot call the members at all, the DCS alone decides.
+def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> list[Reading]:
+    """Asks the members of clusters that were just read. `quick` is for a watch, which a lost host must not slow down."""
 
-    `quick` is for a watch, which a lost host must not slow down.
-    """
-    try:
-        return judge.judge(with_answers(context, cluster, 1.0 if quick else 3.0))
-    except ConfigError:
-        return judge.judge(Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster))
+    def ask(cluster: Cluster) -> Reading:
+        try:
+            return with_answers(context, cluster, 1.0 if quick else 3.0)
+        except ConfigError:  # this user cannot call the members at all
+            return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)
+
+    if len(clusters) == 1:
+        return [ask(clusters[0])]
+    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - it is slow to import
+
+    with ThreadPoolExecutor(_CLUSTERS_AT_ONCE) as pool:
+        return list(pool.map(ask, clusters))

@@ -8,6 +8,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast, document
 from pgctl.model.member import Member
@@ -38,7 +39,7 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
     Raises Declined, and UsageError when there is no answer to read.
     """
-    context.print_tables(cluster_view.render((cluster,), for_people=watch.for_people(context)))
+    context.print_tables(cluster_view.render((pictures.draw(cluster),), for_people=watch.for_people(context)))
     context.print_message(*steps)
     context.warn(*warnings)
     prompt.confirm(question)

@@ -10,12 +10,12 @@ from collections.abc import Collection
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import error_messages, health, lsn, sync, sync_eligibility
+from pgctl.model import error_messages, health, lsn, sync_eligibility
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
-from pgctl.verdict import judge
+from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
 
 WITHOUT_PROGRESS = 60.0
@@ -55,13 +55,13 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     least_lags: dict[str, int] = {}
     while True:
         try:
-            cluster = context.read_cluster(before.scope)
+            cluster = context.read_keys(before.scope)
+            reading = survey.with_answers(context, cluster)
         except StoreUnreachable as error:
             if context.clock.now() >= deadline:
                 return f"the DCS does not answer ({error})"
             context.clock.sleep(context.time_left(deadline, _POLL_INTERVAL))
             continue
-        reading = survey.with_answers(context, cluster)
         unseen = missing(before, cluster, reading, started)
         remaining = [unseen] if unseen else aftermath(before, cluster, reading, started)
         if unseen is None:
@@ -90,7 +90,7 @@ def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection
     late = [f"{name} is unreachable" for name in started if now.member(name) is None]
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
-        if is_awaited and _should_stream(now, member) and not _streams(reading, member):
+        if is_awaited and _should_stream(now, member) and not reading.picture.members[member.name].streams:
             said = reading.by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
     return "; ".join(late) or None
@@ -101,11 +101,16 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     earlier = judge.judge(Reading(before.scope, reading.now, before)).needs_person
     known = {finding.problem for finding in earlier if finding.member not in started}
     findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
-    reporting = {answer.name for answer in reading.answers if answer.answered and not _omits_stream(answer)}
+    reporting = {answer.name for answer in reading.answers if answer.answered}
     reporting -= {name for name in reporting if now.upgrade.apart(name)}  # it keeps another major version on purpose
     problems = [each.problem for each in findings if not each.member or each.member in reporting]
-    new = [problem for problem in problems if problem not in known]
-    return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(now) else new
+    stored = availability.problems_by_member(pictures.draw(now))  # what `pgctl list` would show
+    known.update(
+        *(found for name, found in availability.problems_by_member(pictures.draw(before)).items() if name not in started)
+    )
+    problems += [problem for name, found in stored.items() if name in reporting for problem in found]
+    new = [problem for problem in dict.fromkeys(problems) if problem not in known]
+    return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(reading.picture.cluster) else new
 
 
 def _answers(reading: Reading, name: str) -> bool:
@@ -115,23 +120,6 @@ def _answers(reading: Reading, name: str) -> bool:
 def _should_stream(cluster: Cluster, member: Member) -> bool:
     is_standby = member.name != cluster.leader_name and not cluster.upgrade.apart(member.name)
     return is_standby and not member.tags.nostream and not health.catches_up_later(member)
-
-
-def _omits_stream(answer: PeerStatus) -> bool:
-    """Returns whether a standby may stream without saying so, as under Patroni 3.0.2."""
-    return answer.patroni and not answer.primary and not answer.report.replication_state
-
-
-def _streams(reading: Reading, member: Member) -> bool:
-    """Goes by the member's own answer, or else by that of its upstream."""
-    own = reading.by_name[member.name]
-    if not own.answered:
-        return health.is_streaming(member)
-    if not _omits_stream(own):
-        return own.report.replication_state == "streaming"
-    senders = (row for answer in reading.answers for row in answer.report.replication or ())
-    receivers = (row.application_name for row in senders if row.state == "streaming")
-    return any(sync.is_shown_as(member.name, receiver) for receiver in receivers)
 
 
 def _lacks_synchronous_standby(cluster: Cluster) -> bool:

@@ -46,7 +46,7 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
 
     The DCS forgets a lost member after `member_slots_ttl`, long before a weekly cron job runs, but etcd still lists it.
     """
-    hosts = own_hosts.read_etcd_members(context)
+    hosts, _ = own_hosts.read_etcd_members(context)
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 

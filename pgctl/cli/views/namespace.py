@@ -1,12 +1,14 @@
 """The output of `list --all`: a line for each cluster of the namespace, those with problems first."""
 
 import textwrap
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import health
-from pgctl.model.cluster import Cluster
+from pgctl.model.picture import Picture, Source
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict import availability
 
@@ -30,27 +32,29 @@ class ClusterRow(NamedTuple):
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
-def row(cluster: Cluster) -> ClusterRow:
-    """Summarizes a cluster, with the same problems that `list` finds."""
-    troubled = availability.problems_by_member(cluster)
-    names = {*troubled, *(member.name for member in cluster.members)} - {""}  # `troubled` includes the unreachable members
+def row(picture: Picture, problems: Sequence[str] | None = None) -> ClusterRow:
+    """Summarizes a cluster. `problems` are those of its verdict, if its members were asked."""
+    cluster = picture.cluster
+    troubled = availability.problems_by_member(picture)
+    seen = {name for name, shown in picture.members.items() if shown.source is not Source.NONE}
     leader = cluster.leader_member
+    recorded_timeline = cluster.history.timeline if cluster.history.known else None
     return ClusterRow(
         cluster.scope,
         cluster.leader_name,
-        len(names),
-        len(names - troubled.keys()),
-        leader.timeline if leader and leader.timeline else cluster.history.timeline if cluster.history.known else None,
-        max((availability.lag(cluster, member) for member in cluster.members if member is not leader), default=0),
+        len(picture.members),
+        len(seen - troubled.keys()),
+        (leader and leader.timeline) or recorded_timeline,
+        max((cluster_view.receive_lag(cluster, shown) for shown in picture.members.values()), default=0),
         cluster.settings.pause,
-        tuple(problem for found in troubled.values() for problem in found),
-        health.is_leading(leader),
+        tuple(chain(*troubled.values()) if problems is None else problems),
+        health.is_leading(leader) and cluster.leader_name in seen,
     )
 
 
-def rows(clusters: Sequence[Cluster]) -> tuple[ClusterRow, ...]:
+def in_order(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
     """Sorts the clusters: first those without a working leader, then those with other problems, each group by name."""
-    return tuple(sorted(map(row, clusters), key=lambda each: (each.leads, not each.problems, each.cluster)))
+    return tuple(sorted(rows, key=lambda each: (each.leads, not each.problems, each.cluster)))
 
 
 def _summary(each: ClusterRow) -> str:

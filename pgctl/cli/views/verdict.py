@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import lsn as lsns
+from pgctl.model.picture import MemberPicture, Picture, Source
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape
-from pgctl.primitives.units import show_bytes, show_count, show_duration
+from pgctl.primitives.units import show_bytes, show_count, show_duration, show_list
 from pgctl.verdict import judge
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.judge import Level, Verdict
@@ -30,26 +30,28 @@ class MemberLine(NamedTuple):
 
 
 def members(reading: Reading) -> tuple[MemberLine, ...]:
-    """The leader first. What a member answers takes precedence over its key in the DCS."""
-    if reading.known is None:
-        return ()
-    cluster = reading.current(reading.known)
-    leader = reading.by_name.get(cluster.leader_name or "")
-    end = (leader and leader.primary and leader.lsn) or cluster.status.optime
+    """Returns a line for each member, the leader first."""
     lines = []
-    for row in sorted(cluster_view.rows(cluster, for_people=True), key=lambda row: not row.leader):
-        status = reading.statuses.get(row.name)
-        if status is None or not status.state:
-            lines.append(MemberLine(row.name, row.role, "unreachable", None, None))
-            continue
-        streams = not row.leader and status.report.replication_state
-        state = streams or (status.state if status.answered and status.state != row.member.state else row.state)
-        known = end and status.replayed is not None and not row.leader
-        lag = lsns.lag(end, status.replayed or 0) if known else None
-        record = status.report.lag
-        seconds = 0.0 if lag == 0 else record[-1].seconds if lag and record else None
-        lines.append(MemberLine(row.name, row.role, state, lag, seconds))
+    for row in sorted(cluster_view.rows(reading.picture, for_people=True), key=lambda row: not row.leader):
+        shown = reading.picture.members[row.name]
+        lag = shown.lag.replay
+        record = reading.by_name[row.name].report.lag if shown.source is Source.ANSWER else None
+        seconds = record[-1].seconds if lag and record else None
+        state = "unreachable" if shown.source is Source.NONE else row.state
+        lines.append(MemberLine(row.name, row.role, state, lag, 0.0 if lag == 0 else seconds))
     return tuple(lines)
+
+
+def _document(line: MemberLine, shown: MemberPicture) -> dict[str, object]:
+    site = {"site": shown.member.site} if shown.member.site else {}
+    return line._asdict() | site | {"source": shown.source, "age_s": shown.age}
+
+
+def _sources(picture: Picture) -> list[str]:
+    """Returns a line that names the members whose rows are not their own answers, if there are any."""
+    names = sorted(each.name for each in picture.members.values() if each.source is Source.DCS)
+    age = show_duration(picture.cluster.settings.ttl)
+    return [f"The state of {show_list(names)} is from the DCS, and up to {age} old."] if names else []
 
 
 def render(reading: Reading, verdict: Verdict) -> CommandOutput:
@@ -62,9 +64,9 @@ def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
     more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
     head = (verdict.headline, *(f"{label + ':':<10} {text}" for label, text in labelled))
-    pretty: tuple[Table | str, ...] = (*head, *table, *fixes(shown), *more)
+    pretty: tuple[Table | str, ...] = (*head, *table, *_sources(reading.picture), *fixes(shown), *more)
     rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
-    documents = [line._asdict() | ({"site": site_of[line.name]} if line.name in site_of else {}) for line in found]
+    documents = [_document(line, reading.picture.members[line.name]) for line in found]
     value = judge.document(verdict) | {"members": documents}
     code = ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
     code = reading.store_error.exit_code if reading.store_error else code

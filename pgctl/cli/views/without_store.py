@@ -11,19 +11,13 @@ from datetime import UTC, datetime
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import addresses, health
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.documents import member as member_documents
-from pgctl.model.identity import ClusterId
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role
+from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.picture import Picture
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
+from pgctl.rest import documents, schema
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 
@@ -52,28 +46,23 @@ def last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | 
     return document if document is not None and "members" in document else None
 
 
-def _members_in(scope: str, cluster: Mapping[str, object]) -> list[Member]:
-    rows = json_values.rows(cluster.get("members"))
-    return [Member.at(scope, str(row.get("name")), json_values.text(row.get("api_url"))) for row in rows]
-
-
 def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
     """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
     document = last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
-    answers = context.client.status(_members_in(scope, document or {}), budget=BUDGET, path=schema.DETAILED)
-    last = None if document is None else brought_up_to_date({**document, "scope": scope}, answers)
+    last = None if document is None else documents.read_cluster(scope, document)
+    answers = context.client.status(last.members if last else (), budget=BUDGET, path=schema.DETAILED)
     return Reading(scope, now, None, error, answers, last=last, own_etcd=context.own_etcd is not None)
 
 
 def show(
-    context: CommandContext, scope: str, render: Callable[[tuple[Cluster]], CommandOutput], error: StoreUnreachable
+    context: CommandContext, scope: str, render: Callable[[tuple[Picture]], CommandOutput], error: StoreUnreachable
 ) -> ExitCode:
     """Shows what the members answer, and whether writes work. Raises `error` if the members are not known."""
     found = reading(context, scope, error)
     if found.last is None:
         raise error
-    output = render((found.last,))
+    output = render((found.picture,))
     source = {"source": context.configuration().api_url}
     context.print_output(output._replace(value=[row | source for row in output.value]))
     code = report_error(context, error, *describe_sources(found.answers))
@@ -99,45 +88,4 @@ def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
             for status in statuses
             if not status.answered
         ),
-    )
-
-
-def brought_up_to_date(document: Mapping[str, object], statuses: Sequence[PeerStatus]) -> Cluster:
-    """Updates the agent's last reading with the members' answers. Only the reading names the synchronous standbys."""
-    heard = {status.name: status for status in statuses if status.answered}
-    rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
-    roles = {name: str(row.get("role")) for name, row in rows.items()}
-    leading = [name for name, status in heard.items() if status.primary or status.role == Role.STANDBY_LEADER]
-    leading += [name for name, role in roles.items() if role.endswith("leader") and name not in heard]
-    standbys = tuple(name for name, role in roles.items() if role.endswith("_standby"))
-    settings = Settings(
-        pause=bool(document.get("pause")),
-        synchronous_mode=SyncMode.QUORUM if "quorum_standby" in roles.values() else SyncMode.ON,
-        standby_cluster=StandbyCluster() if Role.STANDBY_LEADER in roles.values() else None,
-    )
-    scope = str(document.get("scope") or "")
-    return Cluster(
-        scope,
-        Leader(MemberName(leading[0]), Revision(0)) if leading else None,
-        tuple(_member(name, row, heard.get(name))._replace(cluster=ClusterId(scope)) for name, row in rows.items()),
-        next((status.identifier for status in heard.values()), ""),
-        settings,
-        status=Status(max((status.lsn for status in heard.values() if status.primary and status.lsn), default=Lsn(0))),
-        sync=SyncState(next(iter((*leading, *standbys)), None), standbys),
-    )
-
-
-def _member(name: str, row: Mapping[str, object], status: PeerStatus | None) -> Member:
-    host = json_values.text(row.get("host"))
-    url = addresses.postgres_url(host, json_values.integer(row.get("port")) or 5432) if host else None
-    member = member_documents.from_mapping(name, {**row, "conn_url": url})
-    if status is None:
-        return member._replace(state=health.SILENT)
-    return member._replace(
-        role=status.role,
-        state=status.state,
-        replication_state=status.report.replication_state or None,
-        timeline=status.timeline or member.timeline,
-        receive_lsn=status.received,
-        replay_lsn=status.replayed,
     )

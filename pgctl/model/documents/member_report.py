@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, NamedTuple, get_args, get_origin
 
+from pgctl.model import health
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
 from pgctl.model.history import History
@@ -36,17 +37,12 @@ _NULL_BESIDE = {"timeline": "wal", "rule": "looked_age_s"}
 """These fields are written as null if they are unknown and the other one is known."""
 _SPARSE = (DiskSpace, ProbeTrouble, Wraparound)
 """These values leave out their unknown fields and empty texts."""
-_REPLICATION_STATE_SINCE = (3, 0, 4)
-"""The first release of Patroni that reports `replication_state`."""
 
 _Values = Mapping[str, Any]
 
 
 def _reports_replication_state(values: _Values) -> bool:
-    parts = values.get("patroni_version", "").split(".")
-    return "wal" in values and (
-        "pgctl_version" in values or tuple(map(json_values.number, parts)) >= _REPLICATION_STATE_SINCE
-    )
+    return "wal" in values and ("pgctl_version" in values or health.reports_stream(values.get("patroni_version", "")))
 
 
 _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (

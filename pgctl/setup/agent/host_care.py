@@ -7,6 +7,7 @@ from contextlib import suppress
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, etcd_leader, renewal, repair
@@ -24,6 +25,7 @@ _TROUBLE_EVERY = 5.0
 _PROXIES_EVERY = 5.0
 _OF_ETCD = ("store", "store-alarm", "vote")
 _VOTES_WITHIN = Seconds(2.0)
+_VOTES_GOOD_FOR = 1.0
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
@@ -38,6 +40,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _choice_of_proxies)
     if own.store.options.get("cacert") == own.rest.cafile:
+        services.published_state.renew_votes = care.renew_votes
         yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_EVERY, covered_by=_OF_ETCD)
         yield Task(
             "etcd leader",
@@ -58,7 +61,7 @@ def _choice_of_proxies(view: View) -> object:
 
 
 class HostCare:
-    """Each public method is the work of one task, and raises PgctlError."""
+    """Each public method but `renew_votes` is the work of one task, and raises PgctlError."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
@@ -68,10 +71,21 @@ class HostCare:
 
     def read_votes(self) -> float:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
-        votes = self._etcd().poll(_VOTES_WITHIN)
-        self._state.votes = votes
+        votes = self._poll_votes()
         admission.name_etcd_hosts(self._own(), votes)
         return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _EVERY
+
+    def renew_votes(self) -> None:
+        """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""
+        if self._services.clock.now() - self._state.votes_at > _VOTES_GOOD_FOR or not self._state.votes:
+            with suppress(PgctlError):
+                self._poll_votes()
+
+    def _poll_votes(self) -> tuple[EtcdStatus, ...]:
+        votes = self._etcd().poll(_VOTES_WITHIN)
+        self._state.votes = votes
+        self._state.votes_at = self._services.clock.now()
+        return votes
 
     def renew(self) -> None:
         try:

@@ -13,6 +13,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.session import Login
 from pgctl.model import forecast, sync_eligibility
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
@@ -66,7 +67,7 @@ def make_plan(cluster: Cluster, installed: Installed) -> Plan:
 
 def _blockers(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
-    found = list(availability.problems(cluster))
+    found = list(availability.problems(pictures.draw(cluster)))
     if cluster.upgrade.keeper:
         found.append(
             f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
@@ -204,7 +205,7 @@ def _await_all(context: CommandContext, scope: str, member: Member, former: str 
         cluster = context.read_cluster(scope)
         (status,) = member_operations.ask_status(context, [member])
         streams = member.tags.nostream or status.report.replication_state == "streaming"
-        problems = list(availability.problems(cluster))
+        problems = list(availability.problems(pictures.draw(cluster)))
         if former and outdated.agent(status).running in (former, ""):
             problems.append(f"its agent still runs pgctl {former}" if status.answered else "its agent has not come back")
         if streams and not problems:

@@ -24,6 +24,7 @@ from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import health, states
+from pgctl.model import picture as pictures
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
@@ -74,7 +75,7 @@ def lagging(view: ReadView) -> str | None:
 
 
 def _problems_of_others(view: View, cluster: Cluster) -> str | None:
-    found = availability.problems_by_member(cluster)
+    found = availability.problems_by_member(pictures.draw(cluster))
     return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
 
 

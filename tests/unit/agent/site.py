@@ -78,11 +78,11 @@ def answer(member: Member, cluster: Cluster, **own: object) -> dict[str, object]
     kept = {"size": 48 * 1024**2, "slot": "c"} if leads else None
     backup = {"last_backup": CLOCK.wall() - 7 * 3600} if leads else {}
     return {
-        "state": "running",
+        "state": member.state,
         "role": ("standby_leader" if member.role == "standby_leader" else "primary") if leads else "replica",
         "xlog": position,
         "timeline": 3,
-        **({} if leads else {"replication_state": "streaming"}),
+        **({"replication_state": member.replication_state} if member.replication_state else {}),
         "pgctl": {
             "disk": {"data": {"free": 310 * GB, "total": 500 * GB}},
             "lag": lag,

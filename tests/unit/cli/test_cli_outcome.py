@@ -75,7 +75,8 @@ def test_flush_makes_no_promise_for_a_leader_that_knows_only_scheduled_switchove
 
 
 def test_the_leader_vouches_for_a_standby_that_does_not_report_its_stream(prod, while_waiting):
-    prod.member("b", replication_state=None)
+    prod.member("b", replication_state=None, version="3.0.2")
+    status_of(prod, "b")["patroni"]["version"] = "3.0.2"
     del status_of(prod, "b")["replication_state"]
     status_of(prod, "a").update(replication=[{"application_name": "b", "state": "streaming"}])
     on_request(prod, "b", "/reinitialize", lambda: status_of(prod, "b").update(postmaster_start_time="later"))

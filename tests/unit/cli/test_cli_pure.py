@@ -12,6 +12,7 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views.cluster import MemberRow
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal
 from pgctl.model.lsn import Lsn
@@ -190,7 +191,7 @@ def test_nobody_is_lost_from_a_tree() -> None:
 def test_an_old_members_single_position() -> None:
     streaming = Member(MemberName("b"), xlog_location=Lsn(50), replication_state="streaming")
     restoring = Member(MemberName("c"), xlog_location=Lsn(50))
-    first, second = members.rows(cluster(None, streaming, restoring))
+    first, second = members.rows(pictures.draw(cluster(None, streaming, restoring)))
     assert (first.receive.lag, first.replay.lsn) == (50, None)
     assert (second.receive.lsn, second.replay.lag) == (None, 50)
 
@@ -206,14 +207,16 @@ def test_ports_are_shown_when_they_tell_members_apart() -> None:
 
 
 def test_health() -> None:
-    assert availability.problems(cluster("a", primary("a"), standby("b"))) == ()
+    assert availability.problems(pictures.draw(cluster("a", primary("a"), standby("b")))) == ()
     archive = Member(MemberName("c"), state="running", role="replica", tags=Tags(nostream=True))
-    assert availability.problems(cluster("a", primary("a"), archive)) == ()
-    assert availability.problems(cluster("a", standby("a"), standby("b", state="crashed"))) == (
+    assert availability.problems(pictures.draw(cluster("a", primary("a"), archive))) == ()
+    assert availability.problems(pictures.draw(cluster("a", standby("a"), standby("b", state="crashed")))) == (
         "a holds the leader lock and runs as replica",
         "b has crashed",
     )
-    assert availability.problems(cluster("x", standby("b"))) == ("x holds the leader lock and is unreachable",)
+    assert availability.problems(pictures.draw(cluster("x", standby("b")))) == (
+        "x holds the leader lock and is unreachable",
+    )
 
 
 # --- following --------------------------------------------------------------------------------------------------------

@@ -14,6 +14,7 @@ from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
 from pgctl.ha.sync import slow
 from pgctl.ha.types.view import View
+from pgctl.model import picture as pictures
 from pgctl.model.documents import member as member_document
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine
@@ -82,7 +83,7 @@ def test_a_slow_standby_is_a_problem_only_while_commits_wait_for_it() -> None:
 def test_a_standby_that_does_not_stream_says_why(replay: str, problems: tuple[str, ...]) -> None:
     view = seen("host b; cluster optime 0/9000000; member a primary; leader a; server standby lsn 0/60", replay)
     key = member_document.read_member("b", member_document.write_member(member_key.member(view)))
-    assert availability.problems(view.cluster._replace(members=(*view.cluster.members, key))) == problems
+    assert availability.problems(pictures.draw(view.cluster._replace(members=(*view.cluster.members, key)))) == problems
 
 
 def test_a_position_is_final_only_at_the_end_of_the_wal_and_without_a_leader() -> None:

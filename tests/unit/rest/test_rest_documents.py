@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
@@ -25,7 +26,7 @@ LISTED = SyncState("a", ("b",))
     ],
 )
 def test_roles(reading: Cluster, roles: str) -> None:
-    assert [documents.role(reading, name) for name in ("a", "b")] == roles.split()
+    assert [pictures.role(reading, name) for name in ("a", "b")] == roles.split()
 
 
 def test_state_of_a_follower_is_how_it_replicates() -> None:

@@ -138,7 +138,7 @@ def test_promises_that_are_left_from_a_dcs_outage_prevent_no_failover():
 
 def test_a_lost_primary_counts_before_its_lease_ends():
     assert judge.judge(read(healthy(), lost="a")).headline == "prod: down. No writes: a is unreachable."
-    assert judge.judge(read(healthy(), lost="a", listening=True)).level is Level.DEGRADED
+    assert judge.judge(read(healthy(), lost="a", listening=frozenset("a"))).level is Level.DEGRADED
 
 
 def test_a_caller_that_reaches_no_agent_believes_only_bad_news_of_the_dcs():
@@ -165,7 +165,7 @@ def test_a_standby_without_the_dcs_that_has_asked_nobody_does_not_say_down(promi
 def test_a_lost_primary_is_the_only_fault_of_the_standbys_that_miss_it():
     cluster = site.changed(site.changed(healthy(), "b", replication_state=None), "c", replication_state=None)
     assert checks(judge.judge(read(cluster, lost="a")).needs_person) == ["agent a"]
-    still_serving = judge.judge(read(cluster, lost="a", listening=True))
+    still_serving = judge.judge(read(cluster, lost="a", listening=frozenset("a")))
     assert checks(still_serving.needs_person) == ["standby b", "standby c", "agent a"]
 
 

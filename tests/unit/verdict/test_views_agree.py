@@ -55,7 +55,10 @@ def test_all_views_agree(prod, seed):
     prod.member("d")
     for trouble in dice.choices(TROUBLES, k=dice.randrange(4)):
         trouble(prod, dice.choice("bc"))
-    cluster = ClusterStore(prod.store, "prod").read(budget=BUDGET, journal=True)
+    store = ClusterStore(prod.store, "prod")
+    slots = {member.name: member.xlog_location for member in store.read(budget=BUDGET).members}
+    prod.put("status", {"optime": OPTIME, "retain_slots": list("abcd"), "slots": slots})
+    cluster = store.read(budget=BUDGET, journal=True)
     at = Lsn(OPTIME)
     server = replace(snapshots.standby(lsn=at, receive_lsn=at, replay_lsn=at), timeline=3, system_identifier="")
     view = View(clock.now(), clock.wall(), replace(snapshots.host(), name="d"), server, cluster)

@@ -7,6 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
@@ -33,7 +34,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
     context.require_dcs()
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
-        context.print_tables(cluster_view.render((found,), for_people=watch.for_people(context)))
+        context.print_tables(cluster_view.render((pictures.draw(found),), for_people=watch.for_people(context)))
     check_names(found, *(_ask_names(found) if confirm is None else (confirm, confirm_leader)))
     context.sent_requests.append(f"removal of {found.scope}")
     count = context.store(found.scope).remove_cluster(budget=context.budget())

@@ -13,6 +13,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model import health
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused
@@ -74,7 +75,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     code = member_operations.exit_code(results)
     if code is ExitCode.DONE:
         code = outcome.confirm(context, found, [result.member for result in results])
-    context.warn(*availability.problems(context.read_cluster(found.scope)))
+    context.warn(*availability.problems(pictures.draw(context.read_cluster(found.scope))))
     asked = {result.member for result in results}
     rest = [
         MemberResult(

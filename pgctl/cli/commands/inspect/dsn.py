@@ -92,11 +92,11 @@ def dsn(
     if driver:
         if member or role == "any" or dsn_format != "libpq":
             raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")
-        _print_for(context, context.read_cluster(cluster), driver, role in ("replica", "standby"), _Client(**more))
+        _print_for(context, context.read_keys(cluster), driver, role in ("replica", "standby"), _Client(**more))
         return
     if given := [name for name, value in more.items() if value]:
         raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
-    found = context.read_cluster(cluster)
+    found = context.read_keys(cluster)
     service = None if member or not context.dsn_names_all else _service(context, found, role)
     hosts = [service] if service else select_hosts(found, role, member)
     hosts = hosts if context.dsn_names_all else hosts[:1]

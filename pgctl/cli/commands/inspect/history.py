@@ -47,7 +47,7 @@ def history(
     start = (times.parse_past(since, now) or now) if since else None
     scope = context.scope(cluster)
     try:
-        found = context.read_cluster(scope)
+        found = context.read_keys(scope)
     except StoreUnreachable as error:
         text = None if events else without_store.last_reading(context, scope, schema.HISTORY)
         if text is None:

@@ -1,20 +1,27 @@
-"""`pgctl list` and `pgctl topology`: the members of one or several clusters, or every cluster there is."""
+"""`pgctl list` and `pgctl topology`: the members of one or several clusters, or every cluster there is.
+
+Scripts call `list` often, so what a plain table does not need is imported where it is used.
+"""
 
 import sys
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from pgctl.cli import options, watch
-from pgctl.cli.command_table import load_module
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
+from pgctl.model.picture import Picture
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
+
+if TYPE_CHECKING:
+    from pgctl.verdict.judge import Verdict
 
 
 @options.command("list")
@@ -24,7 +31,7 @@ from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 )
 @options.extended
 @options.timestamp
-@click.option("--check", is_flag=True, help="Report problems, and exit with status 1 if there are any.")
+@click.option("--check", is_flag=True, help="Ask the members, and exit with status 1 if there are problems.")
 @options.watch
 def list_(
     context: CommandContext, clusters: tuple[str, ...], everything: bool, interval: float | None, **how: Any
@@ -71,32 +78,46 @@ def show(
     except StoreUnreachable as error:
         if len(set(names)) > 1:
             raise
+        from pgctl.cli.views import without_store
+
         scope = context.scope(names[0] if names else None)
-        return load_module("views.without_store").show(context, scope, render, error), None
-    context.print_output(render(clusters))
+        return without_store.show(context, scope, render, error), None
+    context.print_output(render([pictures.draw(cluster) for cluster in clusters]))
     if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
-        context.print_text(load_module("own_hosts").votes().line(context, etcd))
+        from pgctl.cli import own_hosts
+
+        context.print_text(own_hosts.votes().line(context, etcd))
     # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
-    judged = for_people or check
-    quick = interval is not None
-    verdicts = [load_module("doctor.survey").verdict(context, each, quick=quick) for each in clusters if judged]
+    judged = _ask_and_judge(context, clusters, quick=interval is not None) if for_people or check else []
+    verdicts = [verdict for _, verdict in judged]
     for verdict in verdicts if for_people else ():
         messages.write_lines(sys.stdout, verdict.headline)
     if interval is not None and watch.on_terminal(context):
         _print_last_events(context, clusters)
     if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
         _warn(context, clusters)
-    problems = [f"{verdict.scope}: {finding.one_line}" for verdict in verdicts for finding in verdict.problems]
+    problems = [f"{verdict.scope}: {error}" for verdict in verdicts for error in verdict.check_errors]
     return _judge(problems if check else ()), clusters[0]
+
+
+def _ask_and_judge(
+    context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False
+) -> "list[tuple[Picture, Verdict]]":
+    from pgctl.cli.doctor import survey
+    from pgctl.verdict import judge
+
+    return [(reading.picture, judge.judge(reading)) for reading in survey.of_clusters(context, clusters, quick=quick)]
 
 
 def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> None:
     """Prints the newest events that fit on the screen, at most ten."""
     if len(clusters) > 1 or not clusters[0].journal.events:
         return
+    from pgctl.cli.views import events
+
     room = watch.lines_left() - 1
     for count in range(min(10, room), 0, -1):
-        text = formats.format_output(load_module("views.events").render(clusters[0].journal, None, count), Format.PRETTY)
+        text = formats.format_output(events.render(clusters[0].journal, None, count), Format.PRETTY)
         if text.count("\n") <= room:  # a long event takes several lines
             context.print_text(f"\n{text}")
             return
@@ -104,8 +125,15 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> 
 
 def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
     """Shows every cluster in the DCS. A watch reads them once per interval, because some cluster changes all the time."""
-    namespace = load_module("views.namespace")
-    rows = namespace.rows(context.read_all_clusters())
+    from pgctl.cli.views import namespace
+
+    clusters = context.read_all_clusters()
+    if check:
+        alarms = context.with_alarms(clusters[0]).alarms  # they concern the whole DCS
+        judged = _ask_and_judge(context, [cluster._replace(alarms=alarms) for cluster in clusters])
+        rows = namespace.in_order(namespace.row(picture, verdict.check_errors) for picture, verdict in judged)
+    else:
+        rows = namespace.in_order(namespace.row(pictures.draw(cluster)) for cluster in clusters)
     context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
     return _judge([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
 
@@ -131,7 +159,7 @@ def _now(context: CommandContext) -> str:
 
 def read_clusters(context: CommandContext, names: Sequence[str], *, journal: bool = False) -> tuple[Cluster, ...]:
     """Reads each named cluster, else the configured one. Raises NoSuchCluster, StoreUnreachable."""
-    clusters = tuple(context.read_cluster(name, journal=journal) for name in dict.fromkeys(names or (None,)))
+    clusters = tuple(context.read_keys(name, journal=journal) for name in dict.fromkeys(names or (None,)))
     for cluster in clusters:
         context.warn(*(f"{cluster.scope}: {note}" for note in context.store(cluster.scope).notes))
     return tuple(map(context.with_alarms, clusters))

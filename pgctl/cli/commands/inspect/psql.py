@@ -35,7 +35,7 @@ def psql(
     files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
-    found = context.read_cluster(cluster)
+    found = context.read_keys(cluster)
     servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
     hosts, ports = ",".join(host for _, host, _ in servers), ",".join(str(port) for _, _, port in servers)
     if login.fallback or privileges.dropped():

@@ -73,7 +73,7 @@ def query(
     timeout = context.options.timeout or statement_timeout
 
     def draw() -> tuple[ExitCode, Cluster | None]:
-        found = context.read_cluster(cluster)
+        found = context.read_keys(cluster)
         servers = target.server_addresses(found, member, role)
         output = render(_query_first(servers, role, login, sql, timeout), show)
         if context.output_format is Format.TSV and output.rows:

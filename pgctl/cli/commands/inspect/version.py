@@ -28,7 +28,7 @@ def version(context: CommandContext, cluster: str | None, members: tuple[str, ..
         return context.print_output(CommandOutput((f"pgctl version {own}",), table, {"pgctl": own}))
     cluster, member = target.cluster_and_member(context, cluster, None, None)
     names = members if member is None else (member, *members)
-    selected = target.select_members(context.read_cluster(cluster), names)
+    selected = target.select_members(context.read_keys(cluster), names)
     return context.print_output(render(member_operations.ask_status(context, selected)))
 
 

@@ -95,7 +95,7 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
 
     It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
-    found, section = context.read_cluster(cluster), context.configuration().ctl
+    found, section = context.read_keys(cluster), context.configuration().ctl
     servers = select_servers(found, section)
     for member in found.members:
         if member.name not in servers:

@@ -1,0 +1,105 @@
+"""The picture of a cluster, and what the commands say where a source is old or missing."""
+
+import json
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from pgctl.cli.views import verdict as view
+from pgctl.model import picture as pictures
+from pgctl.model.cluster import Status
+from pgctl.model.picture import Lag
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest import documents
+from pgctl.verdict import availability, judge, reboot
+from tests.unit.agent import site
+from tests.unit.agent.site import END
+from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
+from tests.unit.verdict.readings import healthy, read
+
+MB = 1024**2
+
+
+@pytest.fixture
+def prod(tmp_path):
+    with closing(FakeCluster(tmp_path)) as made:
+        made.create()
+        yield made
+
+
+def answer_of(prod, name):
+    return prod.agent(name).answers["GET", "/patroni"][1]
+
+
+@pytest.mark.parametrize(
+    ("slots", "lag"), [({}, Lag()), ({"b": END}, Lag(0, MB, 0)), ({"b": END - 3 * MB}, Lag(3 * MB, 4 * MB, 3 * MB))]
+)
+def test_the_dcs_shows_a_lag_only_by_positions_of_one_moment(slots, lag):
+    cluster = site.changed(healthy(status=Status(END, slots)), "b", receive_lsn=END - 9 * MB, replay_lsn=END - 10 * MB)
+    picture = pictures.draw(cluster)
+    assert picture.members["b"].lag == lag
+    assert bool(availability.problems(picture)) == bool(lag.receive)
+
+
+@pytest.mark.parametrize("words", [(), ("--all",)])
+def test_a_check_goes_by_the_answers(prod, words):
+    prod.member("b", lag=20 * MB)
+    assert "b is 20 MB behind" in prod.run("list", "--check", *words).stderr
+    answer_of(prod, "b")["xlog"] = {"received_location": OPTIME, "replayed_location": OPTIME}
+    assert prod.run("list", "--check", *words).exit_code == 0
+
+
+@pytest.mark.parametrize("words", [(), ("--all",)])
+@pytest.mark.parametrize("lost", ["a", "b", "abc"])
+def test_a_check_does_not_pass_by_the_keys_of_lost_hosts(prod, lost, words):
+    for name in lost:
+        prod.member(name, "primary" if name == "a" else "replica", reachable=False)
+    assert prod.run("list", "--check", *words).exit_code == 1
+
+
+@pytest.mark.parametrize("streams", [True, False])
+def test_the_upstream_says_whether_a_standby_of_patroni_3_0_streams(prod, streams):
+    prod.member("b", version="3.0.2", replication_state=None)
+    answer_of(prod, "b")["patroni"]["version"] = "3.0.2"
+    answer_of(prod, "a")["replication"] = [{"application_name": "b", "state": "streaming"}] if streams else []
+    assert json.loads(prod.run("list", "-f", "json").stdout)[0]["problems"] == []
+    assert ("b does not stream" in prod.run("status").stdout) is not streams
+    assert prod.run("switchover", "--candidate", "b", "--dry-run").exit_code == int(not streams)
+
+
+def test_a_standby_behind_a_closed_port_can_take_over():
+    reading = read(site.cluster("a", "b", leader="a"), lost="b", listening=frozenset("b"))
+    verdict = judge.judge(reading)
+    (finding,) = verdict.needs_person
+    assert verdict.failover.candidates == ("b",) and "told the DCS up to 30 s ago" in verdict.failover.text
+    assert "firewall" in finding.remedy and "start" not in finding.remedy
+    assert "The state of b is from the DCS, and up to 30 s old." in view.render(reading, verdict).pretty
+    assert reboot.blockers(reading, "a")
+
+
+def test_a_refused_connection_may_be_an_agent_that_has_ended():
+    reading = read(site.cluster("a", "b", leader="a"), lost="b", listening=frozenset("b"))
+    verdict = judge.judge(replace(reading, answers=(reading.answers[0], replace(reading.answers[1], unserved=True))))
+    assert verdict.failover == ("unknown: the server of b answers, and its agent does not", (), False)
+    assert [finding.check for finding in verdict.needs_person] == ["agent"]
+
+
+@pytest.mark.parametrize(("age", "line"), [(0, "3 of 3 members"), (20, "2 of 3 members, 20 s ago; unknown on c")])
+def test_an_old_poll_of_etcd_does_not_vouch_for_a_silent_host(age, line):
+    verdict = judge.judge(read(healthy(), lost="c", votes=tuple(EtcdStatus(name, "") for name in "abc"), votes_age=age))
+    assert (dict(verdict.lines)["etcd"], bool(verdict.failover.candidates)) == (line, not age)
+
+
+@pytest.mark.parametrize(
+    ("lost", "leader", "role"), [("", "a", "Leader"), ("a", "a", "Last Leader"), ("c", None, "Last Leader")]
+)
+def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
+    before = healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
+    last = documents.read_cluster("prod", documents.cluster(before))
+    now = site.cluster("a", "b", "c", leader=leader)
+    reading = read(None, seen=now, lost=lost, last=last, store_error=StoreUnreachable("no etcd"))
+    assert {line.name: line.role for line in view.members(reading)} == {"a": role, "b": "Sync Standby", "c": "Replica"}
