@@ -1,15 +1,21 @@
 """WAL reaches the repository in parallel, late, or with credentials that are about to expire."""
 
 import base64
+import fcntl
 import hmac
 import os
 import shutil
+from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from urllib.parse import urlencode
 
 import pytest
 
 from pgctl.backup import repository
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.config import build as build_config
+from pgctl.config import load
+from pgctl.config.reader import Reader
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql import options
 from pgctl.postgresql.instance import Instance
@@ -26,6 +32,17 @@ def fill_segments(cluster, count):
         cluster.query("pg1", "SELECT pg_logical_emit_message(false, 'test', 'x'), pg_switch_wal()")
 
 
+def upgrade_stanza_while_archiving(cluster):
+    """It must not need the archiver's lock: to take that at the wrong moment stops archiving for a minute."""
+    path = data_dir(cluster, "pg1").with_name("agent.yaml")
+    section = build_config.postgres(Reader(load.ctl_document(str(path))[0]), "")
+    tool = PgBackRest.of(Instance(section, "demo", "pg1", cluster.clock, os.environ))
+    with ExitStack() as held:
+        for name in ("pgctl-archive.lock", "pgctl-archive-1.lock"):  # later versions number them
+            fcntl.flock(held.enter_context(open(tool.directory / "lock" / name, "a")), fcntl.LOCK_EX)
+        tool.change_stanza("stanza-upgrade")
+
+
 def test_a_bucket_gets_wal_asynchronously_and_also_the_segment_of_a_shutdown(build, tmp_path):
     with storage.s3(tmp_path / "s3") as server:
         cluster = build(nodes=1, settings=settings()).start()
@@ -33,6 +50,8 @@ def test_a_bucket_gets_wal_asynchronously_and_also_the_segment_of_a_shutdown(bui
         fill_segments(cluster, 6)
         last = archive_all(cluster)
         assert list(own_directory(cluster, "pg1").glob(f"spool/**/{last}.ok")) and not listing(cluster)["problems"]
+
+        upgrade_stanza_while_archiving(cluster)
 
         cluster.agents["pg1"].terminate()
         cluster.agents["pg1"].wait(LONG)

@@ -178,9 +178,13 @@ class PgBackRest:
         return contents.judge(contents.read_inventory(self.ask, archive, known), archive, line)
 
     def change_stanza(self, verb: str) -> None:
-        """Runs stanza-create or stanza-upgrade, on the primary."""
+        """Runs stanza-create or stanza-upgrade, on the primary.
+
+        It has locks of its own. An asynchronous archive-push releases the usual one for its worker, and if another command
+        gets it first, nothing is archived for a minute. Source: pgBackRest 2.45, `cmdArchivePush`.
+        """
         self._require_writable()
-        self._on_server([verb], 2 * contents.ANSWER_WITHIN, None)
+        self._on_server([f"--lock-path={self.directory.absolute()}/stanza-lock", verb], 2 * contents.ANSWER_WITHIN, None)
 
     def back_up(self, kind: str, retention: float) -> None:
         """Takes a backup of the primary. Then removes those that a restore to `retention` seconds ago does not need."""
