@@ -55,6 +55,10 @@ class Operation(Generic[Q, A]):
             for name, value in self.verb.items()
         )
 
+    def is_dry_run(self, request: Q) -> bool:
+        """Returns whether the request only asks what would happen."""
+        return bool(self.verb.get("dry_run") or getattr(request, "dry_run", False))
+
     def write_request(self, request: Q) -> Document | None:
         """Returns the body. It has no field at its default, because an earlier release may refuse what it does not know."""
         fields = self.request.write(request) if isinstance(self.request, Format) else bodies.write(request, sparse=True)

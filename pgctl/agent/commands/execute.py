@@ -143,7 +143,8 @@ class CommandExecutor:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
         operation = command.operation
         level = logging.DEBUG if operation.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
-        log.log(level, "%s %s was requested", operation.method, operation.path)
+        dry_run = "a dry run of " if operation.is_dry_run(command.body) else ""
+        log.log(level, "%s%s %s was requested", dry_run, operation.method, operation.path)
         try:
             self._until = Instant(self.clock.now() + view.settings.ttl / 3)
             handler = self._handlers[operation]

@@ -12,6 +12,7 @@ from pgctl.model import backup as backup_document
 from pgctl.model.values import json_values
 from pgctl.pair import operations as pair
 from pgctl.rest import operations as core
+from pgctl.rest.operation import DryRun
 from pgctl.setup import operations as setup
 from pgctl.upgrade import operations as upgrade
 from tests.unit.agent import all_handlers
@@ -74,3 +75,8 @@ def test_members_errors_are_stored_as_they_were():
     state = backup_document.read(stored)
     assert state.first.member_errors == {"db2": "pgbackrest: not found", "db3": "no keys"}
     assert json_values.dump(backup_document.to_mapping(state)) == stored
+
+
+def test_a_dry_run_is_known_by_its_body_or_its_verb():
+    assert upgrade.RESTART_AGENT.is_dry_run(DryRun(True)) and upgrade.CHECK_ROLLBACK.is_dry_run(DryRun())
+    assert not upgrade.RESTART_AGENT.is_dry_run(DryRun()) and not upgrade.FINISH.is_dry_run(None)
