@@ -17,7 +17,6 @@ _KEY_URGENT_WITHIN = 3 * 86400
 """Seconds. A user delegation signature lasts a week at most. One that is renewed in time must not degrade the cluster."""
 _TAKE_ONE = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
-    "repository": "fix the repository, and check it with `{listing}`. To set new keys, run `pgctl backup enable{second}`",
     "archiving": "fix the repository, and archiving resumes. The server's log says why it fails. Check it with `{listing}`",
     "backup": "fix the cause, and then run `pgctl backup now {scope}{second}`",
     "restore_test": "take a new backup with `pgctl backup now {scope}{second} --full`, and test it with "
@@ -27,25 +26,41 @@ _REMEDIES = {
 _CATCHES_UP = (
     "check the repository with `{listing}`. It catches up by itself once it answers, and the primary is not affected"
 )
+_UNUSABLE = (
+    "mount or fix the repository, and check it with `{listing}`. If it was emptied or has new keys, backups resume with "
+    "`pgctl backup enable {location} {scope}{second}` and your other options"
+)
 _DISPLACED = (
     "if this cluster is the service, run `pgctl backup enable{second} --take-over` with the repository. Otherwise enable "
     "another path, or run `pgctl backup disable {scope}{second}`"
 )
+_PARTNER_OWNS = "the partner was promoted, and `pgctl status {scope}` says what to do"
 
 
 def backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the archive's problems, as `list --check` does: first the leader's own, then those of the repositories."""
-    evidence = f"{cluster.leader_name} reports this"
+    evidence = f"{cluster.leader_name} reports this" if cluster.leader_name else "the last leader has reported this"
     leader = cluster.leader_member
     for place, text in enumerate(leader.archive_problems if leader is not None else ()):
         # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
         is_archiver = _archiver_fails(cluster, reading) if place == 0 else False
         if repository.in_use(cluster.settings):
-            yield Finding(text, evidence, _remedy(Problem("" if is_archiver is False else "archiving", text), cluster))
+            yield _finding(Problem("" if is_archiver is False else "archiving", text), evidence, cluster)
         else:
             yield Finding(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
     for problem in cluster.backup.problems:
-        yield Finding(problem.text, evidence, _remedy(problem, cluster))
+        yield _finding(problem, evidence, cluster)
+
+
+def _finding(problem: Problem, evidence: str, cluster: Cluster) -> Finding:
+    # To take the repository back from a promoted partner would resolve nothing.
+    follows = (("pair-promoted", ""),) if cluster.backup.of(problem.ordinal).partner_term else ()
+    return Finding(problem.text, evidence, _remedy(problem, cluster), follows=follows)
+
+
+def repository_remedy(cluster: Cluster, ordinal: Ordinal) -> str:
+    """Returns what to do about a repository that cannot be used."""
+    return _remedy(Problem("repository", "", ordinal), cluster)
 
 
 def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
@@ -66,9 +81,15 @@ def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool
 def _remedy(problem: Problem, cluster: Cluster) -> str:
     scope, is_second = shlex.quote(cluster.scope), problem.ordinal is Ordinal.SECOND
     remedy = _CATCHES_UP if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _TAKE_ONE)
-    if cluster.backup.of(problem.ordinal).displaced_by:
-        remedy = _DISPLACED
-    return remedy.format(scope=scope, second=" --second" if is_second else "", listing=f"pgctl backup list {scope}")
+    state = cluster.backup.of(problem.ordinal)
+    if state.displaced_by:
+        remedy = _PARTNER_OWNS if state.partner_term else _DISPLACED
+    elif state.repository_error or problem.kind == "repository":
+        remedy = _UNUSABLE
+    second = " --second" if is_second else ""
+    return remedy.format(
+        scope=scope, second=second, listing=f"pgctl backup list {scope}", location=shlex.quote(state.repository)
+    )
 
 
 def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -80,13 +101,14 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
             remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
             yield Finding(ordinal.about(gap), evidence, remedy)
-        if state.restore_options and not state.displaced_by:
+        if state.restore_options and not (state.displaced_by or state.repository_error):
             yield _plain_restore(state, ordinal)
         for name, why in state.member_errors.items():
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
             yield Finding(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
         unchecked = reading.now.timestamp() - state.checked_at
-        if repository.in_use(cluster.settings, ordinal) and state.checked_at and unchecked > _UNCHECKED_FOR:
+        is_expected = repository.in_use(cluster.settings, ordinal) and cluster.leader_member is not None
+        if is_expected and state.checked_at and unchecked > _UNCHECKED_FOR:
             text = ordinal.about("the leader does not check the repository")
             yield Finding(
                 text,

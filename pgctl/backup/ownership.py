@@ -72,6 +72,12 @@ def claimed(state: RepositoryState, last: Record | None, own: Record, digest: st
     return state._replace(displaced_by=describe(last))
 
 
+def partner_term(found: Iterable[Record], own: Record) -> int:
+    """Returns the highest term above its own in which the partner of that cluster has had a primary, or else 0."""
+    of_partner = (each for each in found if own.pair and each.pair == own.pair and each.cluster != own.cluster)
+    return max((each.term for each in of_partner if each.term > own.term), default=0)
+
+
 def describe(record: Record) -> str:
     return f"{record.cluster} on timeline {record.timeline}"
 

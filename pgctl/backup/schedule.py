@@ -10,7 +10,7 @@ no progress. Others take over a claim whose member is gone, or no longer has the
 from collections.abc import Collection
 
 from pgctl.backup import plain_restore
-from pgctl.backup.contents import Contents
+from pgctl.backup.contents import Archive, Contents
 from pgctl.model import health
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.cluster import Cluster
@@ -183,11 +183,20 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
         restorable_from=next(confirmed, 0),
         restorable_to=contents.until(latest) if latest else 0,
         last_backup=runs[-1] if runs else None,
+        last_test=None if _has_lost_tested(state, archive) else state.last_test,
         last_full=max((run.started for run in runs if run.kind == FULL), default=0),
         hole=f"the archive lacks WAL {open_}: nothing later can be restored until the next backup" if open_ else "",
         gaps=tuple(sorted(gaps)[-5:]),
         repository_error="",
     )
+
+
+def _has_lost_tested(state: RepositoryState, archive: Archive) -> bool:
+    """Returns whether the last test has passed on backups that were deleted since. The newest backup never expires."""
+    if state.last_test is None or state.last_test.error or state.last_backup is None:
+        return False
+    labels = {each.backup.label for each in archive.stored}
+    return state.identifier == archive.identifier and labels.isdisjoint((state.last_test.label, state.last_backup.label))
 
 
 def without_repository(state: RepositoryState) -> RepositoryState:

@@ -5,12 +5,15 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgctl.backup import checks, repository
-from pgctl.model.backup import RepositoryState
+from pgctl.model.backup import Ordinal, RepositoryState
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Extension
 from pgctl.verdict.reading import Reading
 
 _KEY_SHOWN_WITHIN = 30 * 86400
+_AGE_SHOWN_AFTER = 60.0
+_CHECK_HOLDS_FOR = 900.0
+"""Seconds. The leader has missed two checks of the repository by then."""
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
@@ -20,8 +23,9 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     elif reading.cluster is not None:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
-        yield "Backups", _summary(first, now) if first.repository else _own(reading)
-        if second.repository:
+        settings = reading.cluster.settings
+        yield "Backups", _summary(first, now) if first.repository or repository.in_use(settings) else _own(reading)
+        if second.repository or repository.in_use(settings, Ordinal.SECOND):
             yield "Backups 2", _summary(second, now)
         if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
             yield "Warning", "; ".join(expiring)
@@ -30,21 +34,32 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
 def _summary(state: RepositoryState, now: float) -> str:
     if state.displaced_by:
         return f"none; another cluster owns the repository ({state.displaced_by})"
+    if state.repository_error:  # an earlier restore test says nothing of what is there now
+        return "what is restorable is unknown, as the repository cannot be used"
     needs = f"; without pgctl, `pgbackrest restore` needs {state.restore_options}" if state.restore_options else ""
     return f"{_restorable(state, now)}; {_tested(state, now)}{needs}"
 
 
 def _restorable(state: RepositoryState, now: float) -> str:
-    if state.repository_error:
-        return "what is restorable is unknown, as the repository cannot be used"
+    if not state.checked_at:
+        return "what is restorable is unknown, as the repository has not been read yet"
+    age = now - state.checked_at
+    if age > _CHECK_HOLDS_FOR:
+        return f"what is restorable is unknown, as the repository was last read {show_duration(age)} ago"
+    checked = f" (checked {show_duration(age)} ago)" if age > _AGE_SHOWN_AFTER else ""
     if not state.restorable_from:
-        return "nothing is restorable yet"
-    # The minute is rounded up, and an old date has its year, so that `recover --to` accepts the time as it is printed.
-    first = datetime.fromtimestamp(math.ceil(state.restorable_from / 60) * 60, UTC)
+        return f"nothing is restorable{'' if state.hole else ' yet'}{checked}"
+    claim = "backups and WAL" if state.failed_test else "restorable"
+    return f"{claim} from {_earliest(state, now)} to {show_duration(now - state.restorable_to)} ago{checked}"
+
+
+def _earliest(state: RepositoryState, now: float) -> str:
+    """Returns the beginning of the period, rounded up and if old with its year, so that `recover --to` accepts it."""
+    minute = math.ceil(state.restorable_from / 60) * 60
+    is_within = minute <= state.restorable_to
+    first = datetime.fromtimestamp(minute if is_within else math.ceil(state.restorable_from), UTC)
     year = f" {first.year}" if now - state.restorable_from > 360 * 86400 else ""
-    return (
-        f"restorable from {first:%b} {first.day}{year} {first:%H:%M} UTC to {show_duration(now - state.restorable_to)} ago"
-    )
+    return f"{first:%b} {first.day}{year} {first:{'%H:%M' if is_within else '%H:%M:%S'}} UTC"
 
 
 def _tested(state: RepositoryState, now: float) -> str:
@@ -59,6 +74,8 @@ def _own(reading: Reading) -> str:
     """What is known of backups that pgctl does not take."""
     leader = reading.by_name.get(reading.last_leader)
     ended = leader.report.last_backup if leader else None
+    if ended is None and reading.known is not None and reading.known.settings.standby_cluster is not None:
+        return "none known; a standby cluster takes none"
     if ended is None:
         return "none known; `pgctl backup enable` sets them up"
     return f"taken by another program; the last ended {show_duration(reading.now.timestamp() - ended)} ago"

@@ -118,6 +118,8 @@ class RepositoryState(NamedTuple):
     """An operator has decided that this cluster becomes the owner."""
     displaced_by: str = ""
     """Which other cluster is the owner. This one then writes nothing to the repository."""
+    partner_term: int = 0
+    """The highest term that the partner has recorded there, if that is above this cluster's: the partner was promoted."""
     restore_set: str = ""
     restore_timeline: int = 0
     """The backup and the timeline that pgBackRest must be told, because its defaults would take another history's."""
@@ -130,6 +132,11 @@ class RepositoryState(NamedTuple):
     def restorable(self) -> tuple[float, float]:
         """The restorable period, or zeros unless the last reading has confirmed it."""
         return (0, 0) if self.repository_error else (self.restorable_from, self.restorable_to)
+
+    @property
+    def failed_test(self) -> Run | None:
+        """The last restore test, if it has failed."""
+        return self.last_test if self.last_test is not None and self.last_test.error else None
 
     @property
     def restore_options(self) -> str:

@@ -67,6 +67,27 @@ def test_the_second_repository_catches_up_with_wal_that_the_primary_no_longer_ha
     assert cluster.read().settings.backup_second_retention == 90 * 86400
 
 
+def test_an_emptied_repository_is_not_called_restorable_and_the_advised_command_helps(build, near, far, passphrase):
+    cluster = build(nodes=1, settings=settings()).start()
+    backup(cluster, "enable", near, *passphrase)
+    backup(cluster, "enable", "--second", far, *passphrase)
+    for directory in (*near.iterdir(), *far.iterdir()):
+        directory.rename(near.with_name(f"lost-{directory.parent.name}-{directory.name}"))
+    cluster.query(cluster.leader(), "CREATE TABLE t (id int)")
+    switch_wal(cluster, cluster.leader())
+    cluster.wait(
+        "both are known to be empty",
+        lambda: all("is empty" in each.repository_error for each in cluster.read().backup),
+        LONG,
+    )
+    status = cluster.pgctl("status", "-f", "json").stdout
+    assert "restorable from" not in status and f"pgctl backup enable {far} demo --second" in status
+    assert f"pgctl backup enable {near} demo" in backup(cluster, "now", code=1)
+    backup(cluster, "enable", near, "demo", *passphrase)
+    backup(cluster, "enable", far, "demo", "--second", *passphrase)
+    assert all(any(each.glob("backup/pgctl/*F/backup.manifest")) for each in (near, far))
+
+
 @pytest.mark.slow
 def test_the_second_repository_serves_where_the_first_cannot(build, near, far, passphrase):
     cluster = build(nodes=2, settings=settings()).start()

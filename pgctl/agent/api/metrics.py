@@ -149,7 +149,7 @@ def _backups(snapshot: AgentSnapshot) -> list[Sample]:
         Sample("pgctl_backup_problems", "Problems that endanger a restore", len(state.problems),
                labels={"kinds": ",".join(kinds)}),
         Sample("pgctl_restorable_to_timestamp_seconds", "The latest recovery target at the last check, epoch seconds",
-               float(first.restorable_to)),
+               float(first.restorable[1])),
         Sample("pgctl_restore_test_timestamp_seconds", "End of the last restore test if it passed, epoch seconds",
                float(test.ended if test else 0)),
         Sample("pgctl_restore_test_duration_seconds", "How long that test took", float(test.duration if test else 0)),

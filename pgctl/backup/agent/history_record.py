@@ -60,12 +60,13 @@ def claim(handle: RepositoryHandle, tool: PgBackRest, archive: Archive) -> None:
         line = view.server.history
         if not is_primary(view) or line is None or view.server.system_identifier != archive.identifier:
             raise ServerError("this member is no longer the primary of these data")
-        last = max(ownership.records(names), default=None)
+        records = ownership.records(names)
+        last = max(records, default=None)
         own = ownership.draft(view.cluster, line.timeline, histories.highest(names))
 
         def change(state: RepositoryState) -> RepositoryState:
             decided = ownership.claimed(state, last, own, tool.repository.digest, secrets.token_hex(6))
-            return decided._replace(highest_timeline=own.highest)
+            return decided._replace(highest_timeline=own.highest, partner_term=ownership.partner_term(records, own))
 
         state = handle.update(change)
         if state.displaced_by:

@@ -1,8 +1,11 @@
 """Reads a repository now and then, publishes what can be restored from it, and gets its keys for a member without them."""
 
 import logging
+import threading
+from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from pathlib import Path
 
 from pgctl.backup import contents, kinds, operations, ownership, repository, schedule
 from pgctl.backup.agent import history_record
@@ -12,11 +15,13 @@ from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.histories import Histories
 from pgctl.backup.operations import OfRepository
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
-from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.backup.postgresql.pgbackrest import Archiver, PgBackRest
+from pgctl.ha import superseded
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.backup import Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import LastBackup
+from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall
@@ -25,7 +30,14 @@ log = logging.getLogger(__name__)
 
 _CHECK_EVERY, CHECK_SOON = 300.0, 30.0
 """Seconds between two checks of the repository: as a rule, and while something is wrong or the primary is new."""
+_CHECKS_APART = 2.0
+"""The least seconds between two checks, however often the symptoms change."""
 _NEW_FOR = 120.0
+_ARCHIVED_WITHIN = 5.0
+"""Seconds after which a waiting segment is a symptom. An archive_command that hangs reports no failure."""
+_RELOAD_WITHIN = 5.0
+_UPGRADING: defaultdict[Path, threading.Lock] = defaultdict(threading.Lock)
+"""A check and a backup may both find the stanza outdated, and pgBackRest would fail for the second."""
 BUSY_EVERY = 1.0
 """Seconds between two ticks of a task that has work waiting."""
 
@@ -38,6 +50,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
     contents_read: Contents | None = None
     digest = error = archived = ""
     expiry = None
+    archiver = None
     stalled = None  # of the second repository the forwarder reports that
     on_their_way: Collection[str] = ()
     try:
@@ -64,6 +77,8 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         contents_read = contents.judge(inventory, archive, line, archived)
         if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
             contents_read = contents_read._replace(restorable=contents_read.restorable.expecting_after(archived))
+        if archiver is not None and archiver.error not in ("", handle.state(view).archiving_error):
+            stalled = _await_reload(instance).error
     except ServerError as failure:
         if services.tasks.stopped() or not is_primary(handle.view()):
             return handle.state(view), None
@@ -95,6 +110,19 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
     return state, contents_read.archive if contents_read else None
 
 
+def _await_reload(instance: Instance) -> Archiver:
+    """Returns the archiver once its command is pgctl's, or after a short time. Raises ServerError.
+
+    `backup enable` and the end of a major upgrade both start a check in the very cycle that sets archive_command.
+    """
+    deadline = instance.after(_RELOAD_WITHIN)
+    while True:
+        archiver = pgbackrest.read_archiver(instance)
+        if not archiver.error or archiver.mode != "on" or instance.clock.now() >= deadline or instance.cancelled():
+            return archiver
+        instance.clock.sleep(Seconds(0.25))
+
+
 def own_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Archive:
     """The archive of the primary's data, which is begun after a major upgrade or its rollback. Raises ServerError."""
     archive = tool.read_current()
@@ -103,7 +131,9 @@ def own_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Arc
     if not schedule.takes_over(cluster, archive.identifier, own):
         raise contents.foreign(f"its system identifier is {archive.identifier}, and {own} here")
     tool.check_program(major)
-    tool.change_stanza("stanza-upgrade")
+    with _UPGRADING[tool.directory]:
+        tool.change_stanza("stanza-upgrade")
+    archive_holes.wake_archiver(tool.instance)  # the former stanza has refused its WAL
     log.info("upgraded the stanza of the repository, and a full backup follows  version=%d", major)
     return tool.read_current()
 
@@ -119,6 +149,8 @@ class Checks:
         self._since = self._checked = self._asked = 0.0
         self._has_news = False
         """Whether the slow pass has found something since the last check."""
+        self._symptoms: tuple[object, ...] = ()
+        """Those at the beginning of the last check."""
 
     def tick(self) -> float | None:
         """Does what is due. Returns the seconds until the next tick, if more work is waiting."""
@@ -146,8 +178,10 @@ class Checks:
             if now - self._since < CHECK_SOON:  # they are on their way
                 return BUSY_EVERY
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else view.me in state.member_errors
-        is_due = unsettled or self._has_news or now - self._checked >= _CHECK_EVERY
-        if now - self._checked >= CHECK_SOON and (is_due or (primary and self._stalled())):
+        symptoms = self._read_symptoms(view) if primary else ()
+        interval = CHECK_SOON if unsettled or self._has_news or any(symptoms) else _CHECK_EVERY
+        if now - self._checked >= (interval if symptoms == self._symptoms else _CHECKS_APART):
+            self._symptoms = symptoms
             self._has_news = False
             self._checked = now
             with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
@@ -155,13 +189,23 @@ class Checks:
             self._checked = handle.services.clock.now()  # so that slow checks leave time for the pass
         elif primary and not state.repository_error:
             self._has_news |= handle.survey.step(now)
-        return BUSY_EVERY if primary and handle.survey.is_due(now) else None
+        return BUSY_EVERY if symptoms != self._symptoms or (primary and handle.survey.is_due(now)) else None
 
-    def _stalled(self) -> bool:
+    def _read_symptoms(self, view: ReadView) -> tuple[object, ...]:
+        """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due.
+
+        A partner that does not answer may have been promoted, and only the repository would show that.
+        """
+        state = self._handle.state(view)
+        partner_is_silent = bool(superseded.contact(view).failure)
+        return self._lacks_wal(view), sorted(state.member_errors), state.failed_test, partner_is_silent
+
+    def _lacks_wal(self, view: ReadView) -> bool:
         if self._forwarder is not None:
             return not self._forwarder.is_current()
         instance = self._handle.instance()
-        return bool(pgbackrest.backlog_error(instance, pgbackrest.read_waiting(instance)))
+        overdue = instance.clock.wall() - _ARCHIVED_WITHIN
+        return bool(view.server.archive_failure) or any(at < overdue for at in pgbackrest.read_waiting(instance).values())
 
     def _ask_for_keys(self, view: ReadView) -> None:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""

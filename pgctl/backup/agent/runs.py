@@ -85,6 +85,8 @@ class Runs:
         elif self._has_keys(self._handle.state(view)):
             copy.keep(view.cluster, self._handle.ordinal)
             if copy.error != self._handle.state(view).settings_error:
+                if copy.error:  # so that it never stands beside a restorable period that the same cause has ended
+                    repository_checks.check(self._handle, view)
                 self._handle.update(lambda state: state._replace(settings_error=copy.error))
 
     def _clear(self) -> None:

@@ -50,4 +50,4 @@ def _circumstances(handle: RepositoryHandle, view: View) -> object:
     if handle.ordinal not in repository.configured(view.settings.postgresql) and not handle.state(view).repository:
         return None
     role = (view.leads, view.server.phase, view.server.history, history_record.awaits_claim(view, handle.ordinal))
-    return view.cluster.backup, view.cluster.config, role
+    return view.cluster.backup, view.cluster.config, role, view.server.archive_failure

@@ -25,9 +25,12 @@ _no_wait = click.option("--no-wait", is_flag=True, help="Return once it is reque
 def list_(context: CommandContext, cluster: str | None) -> ExitCode:
     """Show what can be restored, the backups, and the last restore test.
 
-    The leader reads each repository, and checks that its WAL is continuous. Exits with status 1 if there is a problem.
+    The leader reads each repository, and checks that its WAL is continuous. Exits with status 1 if there is a problem, and
+    with status 3 if the leader did not read a repository.
     """
     found = context.read_cluster(cluster)
+    if repository.of_partner(found.settings):
+        raise runs.not_enabled(found)
     if not repository.in_use(found.settings):
         return context.print_output(_of_own_archive(context, found))
     readings = {ordinal: _read(context, found, ordinal) for ordinal in repository.configured(found.settings.postgresql)}
@@ -35,8 +38,8 @@ def list_(context: CommandContext, cluster: str | None) -> ExitCode:
     return context.print_output(render(state, {ordinal: listed for ordinal, (_, listed) in readings.items()}))
 
 
-def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[RepositoryState, list[Run]]:
-    """Has the leader read a repository, and returns its state and its backups. Without an answer the DCS has the state."""
+def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[RepositoryState, list[Run] | None]:
+    """Has the leader read a repository, and returns its state and its backups; without an answer, the DCS's and None."""
     leader = cluster.leader_member
     context.print_status(ordinal.about("reading the repository"))
     result = leader and member_operations.call(context, leader, operations.READ_REPOSITORY, OfRepository(ordinal))
@@ -48,7 +51,7 @@ def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[
     state = cluster.backup.of(ordinal)
     since = _time(state.checked_at) or "never"
     context.warn(ordinal.about(f"the repository was not read now ({why}); this is as of {since}"))
-    return state, []
+    return state, None
 
 
 def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
@@ -58,15 +61,19 @@ def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
     found = result.read(operations.LIST_BACKUPS) if result else None
     if found is None:
         why = str(result.failure) if result else "there is no leader to ask for an archive of your own"
-        raise PgctlError(f"{cluster.scope} takes no backups", detail=why, hint="Run `pgctl backup enable REPOSITORY`.")
+        hint = "Run `pgctl backup enable REPOSITORY`, unless another program takes them."
+        raise PgctlError(f"pgctl takes no backups of {cluster.scope}, and could list no others", detail=why, hint=hint)
     listed = [Run("", ended=each.ended, label=each.label, size=each.size) for each in found.backups]
     table = _table(listed)
     value = {"repository": found.archive, "backups": list(map(_value, listed))}
     return CommandOutput((f"In {found.archive}, which pgctl neither fills nor tests:", table), table, value)
 
 
-def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run]]) -> CommandOutput:
-    """The value has the first repository at its top, with the problems of both, and the other one in `second`."""
+def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run] | None]) -> CommandOutput:
+    """The value has the first repository at its top, with the problems of both, and the other one in `second`.
+
+    `listed` has None for a repository that was not read now.
+    """
     problems = [each.text for each in state.problems]
     value = _document(state.first, listed[Ordinal.FIRST]) | {"problems": problems}
     if Ordinal.SECOND in listed:
@@ -76,35 +83,46 @@ def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run]]) -> Comma
     for ordinal, backups_in in listed.items():
         one = state.of(ordinal)
         shown += [""] if shown else []
-        shown += [f"{name + ':':<19}{text}" for name, text in _summary(one, ordinal)]
+        shown += [f"{name + ':':<19}{text}" for name, text in _summary(one, ordinal, was_read=backups_in is not None)]
         shown += [_table(backups_in)] if backups_in else []
         warnings += map(ordinal.about, (*(f"before the last backup {each}" for each in one.gaps), *one.member_error_lines))
-    code = ExitCode.FAILED if problems else ExitCode.DONE
-    return CommandOutput(tuple(shown), _table(listed[Ordinal.FIRST]), value, tuple(warnings), code)
+    without_problems = ExitCode.UNKNOWN if None in listed.values() else ExitCode.DONE
+    code = ExitCode.FAILED if problems else without_problems
+    return CommandOutput(tuple(shown), _table(listed[Ordinal.FIRST] or ()), value, tuple(warnings), code)
 
 
-def _document(state: RepositoryState, listed: Sequence[Run]) -> dict[str, object]:
+def _document(state: RepositoryState, listed: Sequence[Run] | None) -> dict[str, object]:
+    earliest, latest = (0, 0) if listed is None else state.restorable
     return {
         "repository": state.repository,
         "checked_at": _time(state.checked_at),
-        "restorable_from": _time(state.restorable[0]),
-        "restorable_to": _time(state.restorable[1]),
+        "restorable_from": _time(earliest),
+        "restorable_to": _time(latest),
         "restore_options": state.restore_options.split(),
         **{name: _value(getattr(state, name)) for name in ("last_backup", "running", "last_test", "testing")},
         "problems": [each.text for each in state.problems],
         "gaps": list(state.gaps),
-        "backups": list(map(_value, listed)),
+        "backups": list(map(_value, listed or ())),
     }
 
 
-def _summary(state: RepositoryState, ordinal: Ordinal) -> Iterator[tuple[str, str]]:
+def _restorable(state: RepositoryState, *, was_read: bool) -> str:
+    if state.repository_error or not state.checked_at:
+        return "unknown"
+    period = f"from {_time(state.restorable_from)} to {_time(state.restorable_to)}" if state.restorable_from else "nothing"
+    if not was_read:
+        return f"unknown; at the last check: {period}"
+    return f"in doubt; there are backups and WAL {period}" if state.restorable_from and state.failed_test else period
+
+
+def _summary(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
     last, test = state.last_backup, state.last_test
-    period = f"from {_time(state.restorable_from)} to {_time(state.restorable_to)}"
     yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository
-    yield "Restorable", "unknown" if state.repository_error else period if state.restorable_from else "nothing"
+    yield "Restorable", _restorable(state, was_read=was_read)
     if state.restore_options:
         yield "Without pgctl", f"`pgbackrest restore` needs {state.restore_options}"
-    yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_duration(last.duration)}" if last else "none"
+    missing = "none" if was_read and not state.repository_error else "none known"
+    yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_duration(last.duration)}" if last else missing
     result = "failed" if test is None or test.error else f"passed, took {show_duration(test.duration)}"
     yield "Last restore test", f"{_time(test.ended)} on {test.member}, {result}" if test else "none"
     for run in filter(None, (state.running, state.testing)):

@@ -265,6 +265,8 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     stopped using them.
     """
     found = context.read_cluster(cluster)
+    if repository.of_partner(found.settings, ordinal):
+        raise runs.not_enabled(found)
     if not repository.in_use(found.settings, ordinal):
         context.print_message(
             f"{found.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."

@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import operations, repository
+from pgctl.backup import checks, operations, repository
 from pgctl.backup.operations import RunRequest
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -32,10 +32,19 @@ def second_option(help_text: str) -> Callable[[F], F]:
     )
 
 
+def not_enabled(cluster: Cluster) -> RequestRefused:
+    """Returns the error for a cluster that has no repository in use."""
+    pair = cluster.settings.pair
+    if pair is not None and repository.of_partner(cluster.settings):
+        return RequestRefused(f"the backups of {cluster.scope} are taken by {pair.partner}", hint="Run this command there.")
+    where = " on the cluster that it follows" if cluster.settings.standby_cluster is not None else ""
+    return RequestRefused(f"{cluster.scope} takes no backups", hint=f"Run `pgctl backup enable REPOSITORY`{where}.")
+
+
 def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
     """Returns the number of runs before the requested one. Raises PgctlError."""
     if not repository.in_use(cluster.settings):
-        raise RequestRefused(f"{cluster.scope} takes no backups", hint="Run `pgctl backup enable REPOSITORY`.")
+        raise not_enabled(cluster)
     if not repository.in_use(cluster.settings, ordinal):
         hint = "Run `pgctl backup enable --second REPOSITORY`."
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
@@ -60,7 +69,8 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, aft
         last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
         if last is not None and last.number > after:
             if last.error:
-                raise PgctlError(f"the {_name(kind)} failed on {last.member}", detail=last.error, hint=_hint(kind))
+                hint = _hint(cluster, ordinal, kind)
+                raise PgctlError(f"the {_name(kind)} failed on {last.member}", detail=last.error, hint=hint)
             made = state.last_backup
             return last if last.label or made is None else last._replace(kind=made.kind, label=made.label, size=made.size)
         others = (run for each in cluster.backup for run in (each.running, each.testing) if run)  # it waits for those
@@ -79,7 +89,9 @@ def _name(kind: str) -> str:
     return kind if kind == RESTORE_TEST else "backup"
 
 
-def _hint(kind: str) -> str:
+def _hint(cluster: Cluster, ordinal: Ordinal, kind: str) -> str:
+    if cluster.backup.of(ordinal).repository_error:
+        return f"No backup is taken while the repository cannot be used: {checks.repository_remedy(cluster, ordinal)}."
     then = "tests its next backup" if kind == RESTORE_TEST else "tries again by itself"
     return f"The cluster {then}; `pgctl backup list` shows what can be restored."
 

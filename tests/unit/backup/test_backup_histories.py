@@ -124,3 +124,9 @@ def test_what_plain_pgbackrest_needs():
     assert [(number, len(timelines.parse(number, text).switches)) for number, text in missing.items()] == [(5, 0), (4, 2)]
     state = plain_restore.with_options(RepositoryState(highest_timeline=7), archive, line)
     assert state.restore_options == "--set=2F --target-timeline=6"
+
+
+def test_only_a_later_term_of_the_own_partner_shows_a_promotion():
+    assert ownership.partner_term([PROD, DR, PROD._replace(number=3)], PROD) == 2, "also after a take-over"
+    assert ownership.partner_term([DR], PROD._replace(term=3)) == 0
+    assert ownership.partner_term([DR._replace(pair="former"), PROD._replace(term=3)], PROD) == 0

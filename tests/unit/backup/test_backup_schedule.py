@@ -161,3 +161,10 @@ def test_only_the_clusters_own_repository_follows_an_upgrade():
     assert not schedule.takes_over(cluster(state=RepositoryState(identifier="2")), "2", "3"), (
         "data that are not the cluster's"
     )
+
+
+def test_a_passed_test_outlives_the_expiry_of_its_backup_but_not_the_loss_of_all():
+    tested = Run(RESTORE_TEST, label="2")
+    state = schedule.with_contents(DONE, found([2, 3], [2, 3]), ())._replace(last_test=tested)
+    assert schedule.with_contents(state, found([3, 4], [3, 4]), ()).last_test == tested
+    assert schedule.with_contents(state, found([4], [4]), ()).last_test is None

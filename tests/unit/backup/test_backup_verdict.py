@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pgctl.backup import repository
 from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.model.settings import Settings
 from pgctl.verdict import judge
@@ -12,7 +13,7 @@ from tests.unit.verdict.readings import healthy, read
 
 NOW = datetime(2030, 12, 26, 2, tzinfo=UTC)
 AT, DAY = NOW.timestamp(), 86400
-STATE = RepositoryState("s3://bucket/prod", restorable_from=AT - 14 * DAY, restorable_to=AT - 40)
+STATE = RepositoryState("s3://bucket/prod", AT, restorable_from=AT - 14 * DAY, restorable_to=AT - 40)
 TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
 
 
@@ -23,7 +24,9 @@ TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
             STATE._replace(last_test=TEST),
             "restorable from Dec 12 02:00 UTC to 40 s ago; restore tested 2 days ago, in 4 min",
         ),
-        (RepositoryState("/backups"), "nothing is restorable yet; no restore test yet"),
+        (STATE._replace(restorable_from=AT - 50), "restorable from Dec 26 01:59:10 UTC to 40 s ago; no restore test yet"),
+        (STATE._replace(checked_at=AT - 240), "(checked 4 min ago); no restore test yet"),
+        (RepositoryState("/backups", AT), "nothing is restorable yet; no restore test yet"),
         (STATE._replace(last_test=TEST._replace(error="no space")), "the restore test failed 2 days ago"),
         (STATE._replace(restore_set="1F", restore_timeline=2), "`pgbackrest restore` needs --set=1F --target-timeline=2"),
         (STATE._replace(displaced_by="dr on timeline 2"), "none; another cluster owns the repository (dr on timeline 2)"),
@@ -53,3 +56,17 @@ def test_a_second_repository_is_judged_alone():
     lines = dict(verdict.lines)
     assert "to 40 s ago" in lines["Backups"] and lines["Backups 2"].startswith("what is restorable is unknown")
     assert "second repository: no answer" in str(verdict.needs_person)
+
+
+@pytest.mark.parametrize(
+    ("state", "begins"),
+    [
+        (RepositoryState(), "what is restorable is unknown, as the repository has not been read"),
+        (STATE._replace(checked_at=AT - 1200), "what is restorable is unknown, as the repository was last read 20 min ago"),
+        (STATE._replace(last_test=TEST._replace(error="the backup is damaged")), "backups and WAL from Dec 12"),
+    ],
+)
+def test_no_restore_is_promised_without_present_evidence(state, begins):
+    settings = Settings(postgresql=dict.fromkeys(repository.SETTINGS.values(), "/r"))
+    lines = dict(judge.judge(replace(read(healthy(backup=BackupState(state, state), settings=settings)), now=NOW)).lines)
+    assert lines["Backups"].startswith(begins) and lines["Backups 2"].startswith(begins)

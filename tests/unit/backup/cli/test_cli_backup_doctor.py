@@ -42,8 +42,21 @@ def problems(cluster: FakeCluster, check: str) -> list[str]:
 
 def test_a_cluster_without_backups_is_a_warning_of_doctor_alone(prod: FakeCluster) -> None:
     prod.create({"postgresql": {"parameters": {"archive_command": "/bin/true"}}})
-    assert problems(prod, "no-backups") == ["prod has no backups"]
+    assert problems(prod, "no-backups") == ["no backups of prod are known"], "the leader does not say"
     assert prod.run("list", "--check").exit_code == 0
     for section in ({"parameters": {"archive_command": "wal-g wal-push %p"}}, {"backup_repository": "/r"}):
         prod.create({"postgresql": section})
         assert not problems(prod, "no-backups")
+
+
+def test_a_repository_that_was_not_read_is_neither_empty_nor_sound(prod: FakeCluster) -> None:
+    prod.create({"postgresql": {"backup_repository": "/r"}})
+    result = prod.run("backup", "list")
+    assert result.exit_code == 3 and "Restorable:        unknown" in result.stdout
+
+
+def test_a_standby_cluster_names_the_partner_that_takes_its_backups(prod: FakeCluster) -> None:
+    pair = {"id": "id", "partner": "east", "term": {"number": 1}}
+    prod.create({"postgresql": {"backup_repository": "/r"}, "standby_cluster": {"host": "east"}, "pair": pair})
+    for verb in ("list", "now", "verify", "disable"):
+        assert "are taken by east" in prod.run("backup", verb).stderr
