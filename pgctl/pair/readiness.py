@@ -55,6 +55,24 @@ def is_broken(link: Link) -> bool:
     return link.silent_for > SILENT_AFTER or (link.partner is None and bool(link.failure))
 
 
+def partner_was_promoted(cluster: Cluster, link: Link | None) -> bool:
+    """Returns whether only a backup repository shows this cluster that its partner has become the primary one."""
+    pair = cluster.settings.pair
+    in_contact = link is not None and link.partner is not None and not is_broken(link)
+    if pair is None or not pair.is_primary or in_contact:
+        return False
+    return any(state.partner_term > pair.term.number for state in cluster.backup)
+
+
+def describe_ways_out(scope: str, pair: Pair) -> str:
+    """Says how either cluster becomes the only primary one, after the partner was promoted out of contact."""
+    return (
+        f"if {pair.partner} is to continue, run `pgctl stop {scope}` here, and `pgctl start {scope}` once the link is back. "
+        f"If {scope} is to continue, as after a drill, run `pgctl demote-cluster {pair.partner}` there, "
+        "before the link returns"
+    )
+
+
 def restart_would_wait(pair: Pair, link: Link | None) -> bool:
     """Returns whether this primary cluster would have to ask its partner after an outage, and might get no answer."""
     is_answered = link is not None and link.partner is not None and link.partner.reads_dcs and not is_broken(link)
@@ -81,7 +99,9 @@ def lag_of(link: Link) -> Lag | None:
 
 def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False) -> str | None:
     """Returns why a planned switch would be refused now, or None."""
-    if link is None or link.partner is None or is_broken(link):
+    if link is None:
+        return "the leader of this cluster does not answer"
+    if link.partner is None or is_broken(link):
         return f"{pair.partner} does not answer"
     if obstacle := link.own.obstacle or link.partner.obstacle:
         return obstacle

@@ -17,6 +17,7 @@ from pgctl.verdict.reading import Reading
 
 _FAR_BEHIND = 60.0
 """Seconds of lag that need a person."""
+_CLOCK_SKEW = 2.0
 _STANDBY_CLUSTER = "Standby cluster"
 _FOLLOWS = "Follows"
 _AT_RISK = "At risk"
@@ -38,6 +39,18 @@ def _paired(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callabl
     return run
 
 
+def _promoted_partner(reading: Reading) -> Iterator[Finding]:
+    """Reports a promotion that only the repository shows. This cluster keeps serving, because it may be a drill."""
+    cluster = reading.known
+    pair = cluster.settings.pair if cluster else None
+    if cluster and pair and readiness.partner_was_promoted(cluster, link_of(reading, pair)):
+        yield Finding(
+            f"{pair.partner} was promoted while the sites were out of contact",
+            "it has recorded that in the backup repository, which would not show a withdrawal",
+            readiness.describe_ways_out(reading.scope, pair),
+        )
+
+
 def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a cluster that accepts no writes until it hears of its partner, and names the way out."""
     if link.own.accepts_writes or not readiness.is_broken(link):
@@ -52,6 +65,8 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
         problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
         yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
+    elif reading.known and readiness.partner_was_promoted(reading.known, link):
+        return
     elif pair.is_primary and link.own.cleared_ago is None:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
         yield Finding(problem, evidence, remedy)
@@ -62,6 +77,8 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
     if link.own.accepts_writes or reading.known is None or reading.known.settings.standby_cluster is None:
         return
     if readiness.is_broken(link):
+        if _still_gets_commits(reading, link):
+            return
         problem = f"{reading.scope} is a standby cluster, and {pair.partner} is lost or cut off"
         evidence = link.failure or "no answer in time"
         remedy = f"find out whether clients still write at {pair.partner}. Only if they do not, run `{_PROMOTE}`"
@@ -74,6 +91,14 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
     yield Finding(problem, evidence, remedy, follows=(("pair-waits", ""),))
 
 
+def _still_gets_commits(reading: Reading, link: Link) -> bool:
+    """Returns whether the partner's server has sent commits since its agents fell silent, as behind a closed REST port."""
+    at = json_values.timestamp(link.own.last_commit or None)[0]
+    if at is None or not link.own.streams:
+        return False
+    return 0 <= (reading.now - at).total_seconds() + _CLOCK_SKEW < link.silent_for - readiness.SILENT_AFTER
+
+
 def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     if not readiness.is_broken(link):
         return
@@ -83,7 +108,7 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
         f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
         link.failure or "no answer in time",
         f"{check}. {lost}",
-        follows=(("pair-waits", ""),),
+        follows=(("pair-waits", ""), ("pair-promoted", "")),
     )
 
 
@@ -152,6 +177,10 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if cluster is None or pair is None:
         return
     link = link_of(reading, pair)
+    if readiness.partner_was_promoted(cluster, link):
+        yield _STANDBY_CLUSTER, f"none; {pair.partner} was promoted"
+        yield _AT_RISK, f"all commits that {pair.partner} lacks are set aside on contact, unless its promotion is withdrawn"
+        return
     yield _STANDBY_CLUSTER if pair.is_primary else _FOLLOWS, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
         yield _AT_RISK, at_risk(reading.scope, pair, link)
@@ -224,7 +253,8 @@ def _gauges(reading: Reading) -> Iterator[tuple[str, str, float]]:
     yield "pgctl_pair_switch_ready", "1 if a planned switch would be accepted", not readiness.switch_obstacle(pair, link)
     lag = readiness.lag_of(link)
     if lag is not None and (pair.is_primary or not readiness.is_broken(link)):
-        yield "pgctl_pair_lag_seconds", "Seconds by which the standby cluster's replay is behind", lag.seconds
+        if not readiness.is_broken(link):  # otherwise its position is old, and gives only the most that is at risk
+            yield "pgctl_pair_lag_seconds", "Seconds by which the standby cluster's replay is behind", lag.seconds
         yield "pgctl_pair_at_risk_seconds", "Seconds of WAL that the standby cluster has not received", lag.missing_seconds
         yield "pgctl_pair_at_risk_bytes", "The same in bytes", lag.missing_size
 
@@ -234,6 +264,8 @@ _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
 
 CHECKS = (
+    Check("pair-promoted", _ERROR, "Both clusters may accept writes, and the commits of one will be set aside.",
+          _promoted_partner, Impact.PROBLEM, after="store-alarm", is_outage=True),
     Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _paired(_waiting_for_partner), Impact.PROBLEM,
           after="store-alarm", is_outage=True),
     Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _paired(_no_primary_cluster),

@@ -101,13 +101,14 @@ def proxies(**probe) -> Reading:
     return read(stored, own={name: {"proxy": {"leader": "db1", **probe}} for name in NAMES})
 
 
-def paired(*, silent_for=0.0, writes=True, streams=True, forced=False, **record) -> Reading:
+def paired(*, silent_for=0.0, writes=True, streams=True, forced=False, partner_term=0, **record) -> Reading:
     """The primary cluster of a pair, whose partner last answered that many seconds ago."""
     pair = Pair("id", "prod-dr", first=True)._replace(**record)
     own = Report("id", "prod", "db1", accepts_writes=writes, members=dict.fromkeys(NAMES, Address()))
     failure = "dr1: no answer within 2.0 s" if silent_for else ""
     link = Link(own, Report("id", "prod-dr", "dr1", Term(forced=forced), streams=streams), silent_for, failure)
-    return read(cluster(settings=Settings(pair=pair)), own={"db1": {"pair": write_link(link)}})
+    backup = BackupState(RepositoryState(partner_term=partner_term))
+    return read(cluster(settings=Settings(pair=pair), backup=backup), own={"db1": {"pair": write_link(link)}})
 
 
 def without_primary_cluster(silent_for) -> Reading:
@@ -233,6 +234,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "pair-waits": (paired(silent_for=40.0, writes=False),),
     "primary-cluster": (without_primary_cluster(40.0), without_primary_cluster(0.0)),
     "pair-link": (paired(silent_for=40.0),),
+    "pair-promoted": (paired(silent_for=90.0, partner_term=4),),
     "pair-terms": (paired(forced=True),),
     "pair-names": (paired(members={"db2": Address()}),),
     "pair-proxies": (paired(leader="dr1", proxy=Proxy({"dr1": "198.51.100.1"})),),

@@ -135,10 +135,10 @@ class Link:
             if not contact.failure:
                 log.warning("no member of %s answers: %s", pair.partner, problems[0])
             change_contact(self._services, pair, lambda contact: contact._replace(failure=problems[0]))
-        if own.accepts_writes:
-            self._measure(pair, own, lag.Sample(began, own.received), contact.report)
-        else:
+        if not own.accepts_writes:
             self._samples = ()
+        elif problems or contact.asked_since is None:  # an exchange that was cut short has only the position of the last
+            self._measure(pair, own, lag.Sample(began, own.received), contact.report)
         if contact.report is not None:
             note_repositories(self._services, view, contact.report)
 

@@ -97,6 +97,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     pair = cluster.settings.pair
     assert pair is not None
     link = read_link(context, cluster, pair)
+    warn_of_promoted_partner(context, cluster, pair, link)
     if pair.is_primary and link is not None and link.own.accepts_writes:
         if readiness.restart_would_wait(pair, link) and not dry_run:
             _declare_lost(context, pair, link.own, force=force)
@@ -170,6 +171,12 @@ def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
     pair = cluster.settings.pair
     if pair is not None and readiness.restart_would_wait(pair, read_link(context, cluster, pair)):
         context.warn(readiness.describe_waiting_restart(cluster.scope, pair))
+
+
+def warn_of_promoted_partner(context: CommandContext, cluster: Cluster, pair: Pair, link: Link | None) -> None:
+    if readiness.partner_was_promoted(cluster, link):
+        ways_out = readiness.describe_ways_out(cluster.scope, pair)
+        context.warn(f"the backup repository shows that {pair.partner} was promoted: {ways_out}")
 
 
 def _has_primary(cluster: Cluster) -> bool:

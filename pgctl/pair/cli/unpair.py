@@ -31,6 +31,7 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
         return
     if pair.step is not Step.SETTLED:
         raise RequestRefused("a change of roles is under way", hint="`pgctl status` names its next step.")
+    roles.warn_of_promoted_partner(context, found, pair, None)
     context.print_message(f"Nothing will keep {found.scope} and {pair.partner} from both accepting writes.")
     if pair.proxy.hosts:
         standby = pair.partner if pair.is_primary else found.scope

@@ -1,8 +1,12 @@
 """What the verdict says of a pair, and of a standby cluster without one."""
 
+from dataclasses import replace
+from datetime import timedelta
+
 import pytest
 
 from pgctl.model import partner
+from pgctl.model.backup import BackupState, RepositoryState
 from pgctl.model.member import Role
 from pgctl.model.partner import Lag, Link, Report
 from pgctl.model.settings import Settings, read
@@ -61,7 +65,7 @@ def test_findings(link, pair, expected):
 @pytest.mark.parametrize(
     ("link", "obstacle"),
     [
-        (None, "does not answer"),
+        (None, "leader of this cluster does not answer"),
         (BROKEN, "does not answer"),
         (Link(OWN, PARTNER._replace(term=Term(2))), "under way"),
         (Link(OWN._replace(lag=None), PARTNER), "not known yet"),
@@ -126,3 +130,32 @@ def test_only_the_cluster_that_accepts_writes_sends_the_heartbeat_of_a_pair():
     assert not heartbeat.falls_to("a", following)
     assert heartbeat.falls_to("a", reading(BROKEN))
     assert heartbeat.falls_to("a", at_the_standby_site(FOLLOWING, None))
+
+
+def displaced(link, pair=PAIR):
+    state = RepositoryState("/r", repository_error="another cluster owns it", displaced_by="prod-dr", partner_term=4)
+    plain = reading(link, pair)
+    return replace(plain, cluster=plain.cluster._replace(backup=BackupState(state)))
+
+
+def test_a_promotion_that_the_repository_shows_is_the_one_finding_with_both_ways_out():
+    judged = judge.judge(displaced(BROKEN))
+    (finding,) = judged.needs_person
+    assert judged.level is Level.DEGRADED and "prod-dr was promoted" in judged.summary
+    assert "`pgctl stop prod`" in finding.remedy and "`pgctl demote-cluster prod-dr`" in finding.remedy
+    assert "set aside" in dict(judged.lines)["At risk"]
+    assert checks(displaced(BROKEN, PAIR._replace(term=Term(5)))) == ["pair-link"], "it was withdrawn"
+
+
+@pytest.mark.parametrize(("age", "is_called_lost"), [(1, False), (19, True), (-600, True)])
+def test_a_partner_whose_commits_still_arrive_is_not_called_lost(age, is_called_lost):
+    last_commit = (readings.NOW - timedelta(seconds=age)).isoformat()
+    link = BROKEN._replace(own=OWN._replace(accepts_writes=False, streams=True, last_commit=last_commit))
+    settings = read({"standby_cluster": {"host": "dr1"}})[0]._replace(pair=PAIR._replace(first=False))
+    found = checks(readings.read(readings.healthy(settings=settings), own={"a": {"pair": partner.write_link(link)}}))
+    assert "pair-link" in found and ("primary-cluster" in found) == is_called_lost
+
+
+def test_the_lag_of_a_silent_partner_is_unknown():
+    names = [name for name, _, _ in verdict.EXTENSION.gauges(reading(BROKEN))]
+    assert "pgctl_pair_lag_seconds" not in names and "pgctl_pair_at_risk_seconds" in names
