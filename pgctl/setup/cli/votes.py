@@ -49,7 +49,8 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
-    vote = next((vote for vote in read(context, options) if vote.name == name), None)
+    votes = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
+    vote = next((vote for vote in votes if vote.name == name), None)
     learner = learners(context, options).get(name)
     if vote is None and learner is None:
         return None

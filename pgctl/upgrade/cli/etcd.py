@@ -48,7 +48,8 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
 
 
 def steps(hosts: Hosts) -> tuple[str, ...]:
-    return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in waiting(hosts))
+    known = (name for name in waiting(hosts) if hosts[name].installed)
+    return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in known)
 
 
 def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
