@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.rehearsal import pages
+from tests.rehearsal import pages, quiet
 
 PAGE = """\
 <!-- rehearse: move gap=3 alerts=failover,degraded? -->
@@ -76,3 +76,15 @@ def test_recording_leaves_out_the_line_that_the_mark_omits(tmp_path) -> None:
     section.commands[1].printed = "Failover: ready\nBackups:  restorable from\n    yesterday\netcd:     3 of 3"
     pages.record(page, [section])
     assert page.read_text() == text.replace("stale", "Failover: ready\netcd:     3 of 3")
+
+
+@pytest.mark.parametrize("fields", [{"failed": "no"}, {"crashed": True}, {"what": "failover"}, {"lost_bytes": 0}])
+def test_a_failure_or_a_loss_is_not_quiet_unless_it_was_known_before(fields) -> None:
+    routine = {"at": "2030", "what": "start"}
+    assert not quiet.alarms([], [routine], []) and not quiet.alarms([routine | fields], [routine | fields], [])
+    assert quiet.alarms([routine], [routine | fields], [])
+
+
+def test_an_alert_may_warn_of_routine_work_but_not_call_it_an_error() -> None:
+    alerts = [{"event": "degraded", "message": f"prod\n{word}: db2"} for word in ("warning", "error")]
+    assert quiet.alarms([], [], alerts) == ["prod\nerror: db2"]

@@ -73,6 +73,7 @@ def restart_from_cron(stage, section):
 
 def restart_without_repository(stage, section):
     stage.play([replace(each) for each in section.commands if "cron" in each.text])
+    stage.has_fault = True
     rule = ("from", _S3, "blackhole")
     check_call(["ip", "rule", "add", *rule])
     try:
@@ -114,6 +115,7 @@ def _cron_restarts():
 
 def lose_host(stage, section):
     """The host comes back when the page needs it, and after the alerts."""
+    stage.has_fault = True
     hosts.control("crash", "db1")
     stage.await_commits()
     stage.await_alerts(section)
@@ -160,6 +162,7 @@ def _rotate_with_access_files(stage):
 def _operate_without_db1(stage, section):
     """db1 is the first agent that the file names. The operator begins when the alert has come."""
     limit = _raise_max_connections()
+    stage.has_fault = True
     hosts.control("crash", "db1")
     stage.await_alerts(section)
     print(hosts.run(LAPTOP, "pgctl restart --pending --force -v"))
@@ -183,6 +186,7 @@ def install(host):
 
 
 def replace_member(stage, section):
+    stage.has_fault = True
     new_host("db3")
     stage.await_alerts(section)  # any later one is the join's, and false
     stage.play(section.commands)
@@ -270,6 +274,7 @@ def from_backup(stage, section):
     """The clients keep their strings and their CA. The gap counts from the first command."""
     settings = "SELECT current_setting('max_connections'), current_setting('work_mem')"
     before = hosts.sql("db1", settings)
+    stage.has_fault = True
     stage.may_lose_since = time.time() - section.loses
     on_all(lambda host: hosts.control("crash", host))
     on_all(new_host)

@@ -66,6 +66,7 @@ def switch(stage, section):
 
 def lose_site(stage, section):
     """The link breaks first, so that commits are left behind. The gap counts from the first command."""
+    stage.has_fault = True
     stage.may_lose_since = time.time() - section.loses
     _network("split")
     try:

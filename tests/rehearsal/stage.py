@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tests.hosts.shell import Failed, wait_for
-from tests.rehearsal import hosts
+from tests.rehearsal import hosts, quiet
 from tests.rehearsal.clients import Writer
 from tests.rehearsal.pages import HOSTS, TARGET
 
@@ -44,6 +44,9 @@ class Stage:
         self.instead = {}
         """A pattern in the page's commands → what is typed in its place."""
         self.may_lose_since = float("inf")
+        self.has_fault = False
+        """Whether the procedure breaks something. Any other one must be quiet."""
+        self.events_before = quiet.read_events(self.sites) if self.noted("ca.crt") else []
 
     def noted(self, name):
         return (self.outside / name).read_text() if (self.outside / name).exists() else ""
@@ -187,7 +190,7 @@ class Stage:
         wait_for(f"the alerts {', '.join(wanted)}", lambda: wanted <= {each["event"] for each in self.alerts()}, 90)
 
     def judge(self, section, outcome):
-        """Fills in the outcome. Raises Failed if its rows or alerts are not what the section has announced."""
+        """Fills in the outcome. Raises Failed if its rows, events or alerts are not what the section has announced."""
         self.await_healthy()
         self.await_commits()
         self.await_alerts(section)
@@ -203,7 +206,14 @@ class Stage:
         counted = [each for each in outcome.alerts if f"{each}?" not in section.alerts]
         if lost and min(lost) < self.may_lose_since:
             raise Failed(f"{len(lost)} acknowledged rows are lost, the first from {time.ctime(min(lost))}")
+        if not self.has_fault:
+            self._require_quiet(alerts)
         if surplus := [each for each in counted if counted.count(each) > section.alerts.count(each)]:
             raise Failed(f"these alerts were not expected: {', '.join(surplus)}")
         if self.writers and hosts.sql("db1", "SELECT count(*) FROM orders") != "1000":
             raise Failed("the table orders is not whole")
+
+    def _require_quiet(self, alerts):
+        may_lose = self.may_lose_since < float("inf")
+        if alarms := quiet.alarms(self.events_before, quiet.read_events(self.sites), alerts, may_lose=may_lose):
+            raise Failed("\n".join(("routine work was reported as a fault", *alarms)))
