@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pgctl.model import election, hazards, holdups, replay, sync_candidate
 from pgctl.model import lsn as lsns
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Election
 from pgctl.model.events import Journal
@@ -15,6 +16,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.health import is_streaming
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import Lag
 from pgctl.primitives.units import show_bytes, show_duration
 
 NO_WAIT = "Writes will not pause."
@@ -89,17 +91,24 @@ def of_switchover(
         loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
         waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
         return Forecast(action, steps, waits, loss)
-    behind = lsns.lag(cluster.status.optime, status.lsn)
+    lag = _lag(cluster, statuses, candidate)
+    behind = lag.at_least
     if cluster.leader is not None:
+        at_least = f"at least {show_bytes(behind)}" if behind else "unknown"
         loss = (
             f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
-            f"At present that is {show_bytes(behind)}."
+            f"At present that is {at_least if lag.receive is None else show_bytes(lag.receive)}."
         )
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     loss = "Anything that the former leader wrote after it last reported its position may be lost."
     if behind:
         loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
     return Forecast(action, steps, _refused_already(candidate), loss)
+
+
+def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> Lag:
+    shown = pictures.draw(cluster, statuses.values()).members.get(name)
+    return shown.lag if shown else Lag()
 
 
 def loss_with_all_wal(lost: Sequence[str]) -> str:

@@ -3,7 +3,8 @@
 A check is a function from a reading to findings. Its row adds the severity, the risk, and an id that programs rely on.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from typing import NamedTuple
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.trials import Trial
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
@@ -50,6 +52,8 @@ class Check(NamedTuple):
     """For a check of another table: the id of the check in `CHECKS` that it follows. By default it comes last."""
     is_outage: bool = False
     """Its finding says why clients cannot write. That makes even a standby cluster with a running leader `down`."""
+    needs: str | None = None
+    """The check cannot be made for a member whose report lacks this field."""
 
 
 class Extension(NamedTuple):
@@ -63,9 +67,17 @@ class Extension(NamedTuple):
     """Gives (name, meaning, value) for `/metrics`."""
 
 
+@dataclass(frozen=True)
+class _OfCluster:
+    find: Callable[[Cluster, Reading], Iterable[Finding]]
+
+    def __call__(self, reading: Reading) -> Iterable[Finding]:
+        return self.find(reading.picture.cluster, reading) if reading.cluster else ()
+
+
 def stored(find: Callable[[Cluster, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if the DCS has answered."""
-    return lambda reading: find(reading.picture.cluster, reading) if reading.cluster else ()
+    return _OfCluster(find)
 
 
 def _store(reading: Reading) -> Iterator[Finding]:
@@ -144,74 +156,90 @@ CHECKS = (
     Check("failsafe", _WARNING, "The primary stops accepting writes when one member does not answer it.", _failsafe, _RISK),
     Check("store-alarm", _ERROR, "No standby can be promoted, and no setting can be changed.",
           stored(cluster.alarms), _PROBLEM),
-    Check("split-brain", _ERROR, "What clients write to one of them will be lost.", members.primaries, _PROBLEM),
+    Check("split-brain", _ERROR, "What clients write to one of them will be lost.",
+          members.primaries, _PROBLEM, needs="state"),
     Check("leader", _ERROR, "Writes fail now, or may fail soon.", stored(cluster.leader), _PROBLEM),
     Check("leader", _ERROR, "It cannot replace a synchronous standby, and without failsafe_mode it stops the primary.",
           members.leader_partitioned, _RISK),
     Check("commits", _ERROR, "Clients that write hang.", commits.waiting, _RISK),
-    Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
+    Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK, needs="pgctl_version"),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),
     Check("virtual-address", _ERROR, "Clients' connections break whenever the network picks another of these hosts.",
           soundness.virtual_address, _RISK),
-    Check("crash", _ERROR, "Each crash ends all sessions.", soundness.crashes, _RISK),
-    Check("checksum", _ERROR, "Queries, backups and clones that read these pages fail.", soundness.checksums, _RISK),
-    Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.", serving.wraparound, _RISK),
+    Check("crash", _ERROR, "Each crash ends all sessions.", soundness.crashes, _RISK, needs="errors"),
+    Check("checksum", _ERROR, "Queries, backups and clones that read these pages fail.",
+          soundness.checksums, _RISK, needs="checksum_failures"),
+    Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.",
+          serving.wraparound, _RISK, needs="pgctl_version"),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           stored(cluster.candidate), _RISK),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
     Check("next-start", _ERROR, "It keeps its former configuration, and stays down after a crash or a reboot.",
-          partial(failures.of_work, Subject.FILES), _PROBLEM),
+          partial(failures.of_work, Subject.FILES), _PROBLEM, needs="errors"),
     Check("subscription-worker", _ERROR, "Its tables fall behind, and the publisher keeps WAL for it.",
-          partial(failures.of_work, Subject.SUBSCRIPTION), _RISK),
-    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=True), _RISK),
-    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=False)),
-    Check("task", _WARNING, "Its work is not done meanwhile.", partial(failures.of_work, Subject.TASK), _RISK),
-    Check("task", _WARNING, "The cluster works without it.", partial(failures.of_work, Subject.OPTIONAL_TASK)),
+          partial(failures.of_work, Subject.SUBSCRIPTION), _RISK, needs="errors"),
+    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=True), _RISK, needs="errors"),
+    Check("script", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.SCRIPT, recent=False), needs="errors"),
+    Check("task", _WARNING, "Its work is not done meanwhile.",
+          partial(failures.of_work, Subject.TASK), _RISK, needs="errors"),
+    Check("task", _WARNING, "The cluster works without it.",
+          partial(failures.of_work, Subject.OPTIONAL_TASK), needs="errors"),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.",
-          members.replay, _PROBLEM),
+          members.replay, _PROBLEM, needs="wal"),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
     Check("vote", _WARNING, "A full etcd refuses writes, and then no standby can be promoted.", _etcd_size, _RISK),
-    Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
-    Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK),
-    Check("disk", _WARNING, "Once it is full, the server cannot write there.", soundness.volumes, _RISK),
-    Check("limit", _WARNING, "A standby may be unable to stream, and a clone may fail.", soundness.limits, _RISK),
+    Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK, needs="disk"),
+    Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK, needs="disk"),
+    Check("disk", _WARNING, "Once it is full, the server cannot write there.", soundness.volumes, _RISK, needs="volumes"),
+    Check("limit", _WARNING, "A standby may be unable to stream, and a clone may fail.",
+          soundness.limits, _RISK, needs="limits"),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots), _RISK),
-    Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
+    Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.",
+          members.archiving, _RISK, needs="archive_failure"),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
     Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible), _RISK),
-    Check("database", _WARNING, "Applications cannot use it there.", trials.databases, _RISK),
-    Check("library", _WARNING, "Every statement that needs it fails there.", trials.libraries, _RISK),
+    Check("database", _WARNING, "Applications cannot use it there.", trials.databases, _RISK, needs="failed_trials"),
+    Check("library", _WARNING, "Every statement that needs it fails there.", trials.libraries, _RISK, needs="failed_trials"),
     Check("replication-login", _ERROR, "After a change of primary or a restart, a standby would not stream.",
-          partial(trials.logins, trial=Trial.REPLICATION), _RISK),
+          partial(trials.logins, trial=Trial.REPLICATION), _RISK, needs="failed_trials"),
     Check("rewind-login", _WARNING, "After a failover the former primary could not become a standby.",
-          partial(trials.logins, trial=Trial.REWIND), _RISK),
+          partial(trials.logins, trial=Trial.REWIND), _RISK, needs="failed_trials"),
     Check("data-file", _WARNING, "After a failover the former primary may not come back, and no standby can be added.",
-          soundness.obstacles, _RISK),
-    Check("hand-edit", _WARNING, "The change is lost at the next reload, restart or failover.", soundness.edits, _RISK),
+          soundness.obstacles, _RISK, needs="obstacles"),
+    Check("hand-edit", _WARNING, "The change is lost at the next reload, restart or failover.",
+          soundness.edits, _RISK, needs="edits"),
     Check("collation", _WARNING, "Once it is promoted, indexes on text miss rows and admit duplicates.",
-          promotion.collations, _RISK),
-    Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
-    Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
+          promotion.collations, _RISK, needs="failed_trials"),
+    Check("subscription", _WARNING, _NOT_SENT_AGAIN,
+          partial(promotion.subscriptions, synchronous=True), _RISK, needs="pgctl_version"),
+    Check("subscription", _WARNING, _NOT_SENT_AGAIN,
+          partial(promotion.subscriptions, synchronous=False), needs="pgctl_version"),
     Check("untried", _WARNING, "A missing locale or library would not be noticed.", trials.untried),
-    Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.", promotion.unlogged_tables),
+    Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.",
+          promotion.unlogged_tables, needs="failed_trials"),
     Check("scheduled-switchover", _WARNING, "It is refused when it is due, and the primary stays where it is.",
           stored(scheduled.obstacles)),
-    Check("job", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.JOB, recent=True)),
-    Check("job", _WARNING, "The next method was used.", partial(failures.of_work, Subject.METHOD, recent=True)),
+    Check("job", _WARNING, _NOT_DONE, partial(failures.of_work, Subject.JOB, recent=True), needs="errors"),
+    Check("job", _WARNING, "The next method was used.",
+          partial(failures.of_work, Subject.METHOD, recent=True), needs="errors"),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Anyone who reaches the API can restart servers and delete data.",
           stored(cluster.open_apis)),
-    Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
-    Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),
+    Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.",
+          members.rewind, needs="can_rewind"),
+    Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.",
+          members.clocks, needs="state"),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),
-    Check("memory", _ERROR, "Its server does not start again, or is killed for lack of memory.", parameters.beyond_memory),
+    Check("memory", _ERROR, "Its server does not start again, or is killed for lack of memory.",
+          parameters.beyond_memory, needs="pgctl_version"),
     Check("parameters", _WARNING, "After a failover the server behaves differently.", parameters.differing),
-    Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
-    Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),
+    Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.",
+          members.server_versions, needs="server_version"),
+    Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions, needs="state"),
     Check("settings", _WARNING, "It has no effect, or not the one that was meant.", stored(cluster.stored_settings)),
 )  # fmt: skip
 
@@ -246,3 +274,32 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
 def run(checks: Iterable[Check], reading: Reading) -> tuple[Finding, ...]:
     """Returns the findings of `evaluate`."""
     return tuple(each for _, each in evaluate(checks, reading))
+
+
+def not_made(checks: Collection[Check], reading: Reading) -> list[str]:
+    """Returns a sentence for each reason why checks could not be made, with their ids. Such a check has not passed."""
+    sentences = []
+    if reading.cluster is None:
+        skipped = _ids(check for check in checks if isinstance(check.find, _OfCluster))
+        sentences.append(f"checks that need the DCS were skipped: {skipped}")
+    if not reading.answers:
+        sentences.append(f"no member could be asked for these checks: {_ids(check for check in checks if check.needs)}")
+    members_by_gap: dict[tuple[str, str], list[str]] = {}
+    for answer in reading.answers:
+        if ids := _ids(check for check in checks if check.needs and getattr(answer.report, check.needs) is None):
+            members_by_gap.setdefault((_why_unknown(answer), ids), []).append(answer.name)
+    return sentences + [
+        f"not checked on {', '.join(names)}, because {why}: {ids}" for (why, ids), names in members_by_gap.items()
+    ]
+
+
+def _ids(checks: Iterable[Check]) -> str:
+    return ", ".join(sorted({check.id for check in checks}))
+
+
+def _why_unknown(answer: PeerStatus) -> str:
+    if not answer.answered:
+        return "the agent gives no answer"
+    if answer.patroni:
+        return "Patroni does not report that"
+    return "the agent has no such observation" if answer.reachable else "the server does not answer"

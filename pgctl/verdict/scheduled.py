@@ -1,11 +1,13 @@
-"""A switchover that is scheduled or under way: what it will do, and whether a scheduled one would work. Pure."""
+"""Restarts and switchovers that are scheduled or under way, and whether a scheduled switchover would work. Pure."""
 
 from collections.abc import Iterator
 
 from pgctl.model import failover_checks, request_conflicts
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.primitives.units import show_moment
+from pgctl.model.member import Stage
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_list, show_moment
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
@@ -22,10 +24,22 @@ def _scheduled(reading: Reading) -> str | None:
     return f"{_describe(request)} at {show_moment(request.scheduled_at)}"
 
 
+def _restarts(reading: Reading) -> list[str]:
+    """Describes the scheduled restarts. Members that share a time and a condition are named together."""
+    members_by_time: dict[str, list[str]] = {}
+    for member in reading.picture.cluster.members:
+        restart = member.scheduled_restart
+        if restart is not None and restart.stage is not Stage.FAILED:
+            at, _ = json_values.timestamp(restart.schedule)
+            condition = ", if one is pending" if restart.restart_pending else ""
+            members_by_time.setdefault(f"{show_moment(at) if at else restart.schedule}{condition}", []).append(member.name)
+    return [f"a restart of {show_list(sorted(names))} at {when}" for when, names in sorted(members_by_time.items())]
+
+
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    """Yields the line that `pgctl status` and the status page show for a switchover that is scheduled or under way."""
-    if (switchover := _scheduled(reading)) is not None:
-        yield "Scheduled", switchover
+    """Yields the lines that `pgctl status` and the status page show for work that is scheduled or under way."""
+    if planned := [*filter(None, [_scheduled(reading)]), *_restarts(reading)]:
+        yield "Scheduled", "; ".join(planned)
     if reading.cluster is not None and (request := request_conflicts.under_way(reading.cluster, reading.now)):
         yield "Under way", _describe(request)
 

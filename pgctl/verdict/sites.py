@@ -39,6 +39,9 @@ def losses(reading: Reading) -> tuple[SiteLoss, ...]:
     if unplaced := _without_site(reading, cluster, site_of):
         text = f"it is unknown whether the cluster survives its loss, because no site is known for {', '.join(unplaced)}"
         return tuple(SiteLoss(site, None, False, text) for site in names)
+    if doubtful := sorted({*reading.in_doubt, *reading.votes_in_doubt}):
+        text = f"it is unknown whether the cluster survives its loss, because of no answer from {', '.join(doubtful)}"
+        return tuple(SiteLoss(site, None, False, text) for site in names)
     return tuple(_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in names)
 
 

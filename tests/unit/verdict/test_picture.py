@@ -6,9 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.cli.views import cluster as cluster_view
 from pgctl.cli.views import verdict as view
+from pgctl.model import forecast
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Status
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import ScheduledRestart
 from pgctl.model.picture import Lag
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
@@ -103,3 +107,25 @@ def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
     now = site.cluster("a", "b", "c", leader=leader)
     reading = read(None, seen=now, lost=lost, last=last, store_error=StoreUnreachable("no etcd"))
     assert {line.name: line.role for line in view.members(reading)} == {"a": role, "b": "Sync Standby", "c": "Replica"}
+
+
+def test_doctor_names_the_checks_that_it_could_not_make(prod):
+    prod.member("c", reachable=False)
+    said = prod.run("doctor").stderr
+    assert "not checked on a, b, because Patroni does not report that: archive, checksum" in said
+    assert "not checked on c, because the agent gives no answer: agent-version, archive" in said
+
+
+def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):
+    for name in "bc":
+        prod.member(name, scheduled_restart={"schedule": "2040-01-01T04:17:00+01:00"})
+    assert "Scheduled: a restart of b and c at 2040-01-01 03:17:00 UTC" in prod.run("status").stdout
+    cluster = site.changed(healthy(), "b", scheduled_restart=ScheduledRestart("2040-01-01T03:17:00+00:00"))
+    narrow = cluster_view.table("", cluster_view.rows(pictures.draw(cluster))).narrow
+    assert [line for _, line in narrow.instead] == [" Restart scheduled on b at 2040-01-01T03:17:00+00:00"]
+
+
+def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_missing():
+    reading = read(healthy(), lost="a")
+    loss = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.by_name, "failover").loss
+    assert loss.endswith("At present that is unknown.")

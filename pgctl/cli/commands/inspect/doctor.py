@@ -11,6 +11,7 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
 from pgctl.verdict import judge
+from pgctl.verdict.checks import not_made
 from pgctl.verdict.finding import PUBLISHED_FIELDS, Finding, Severity
 from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading
@@ -63,6 +64,4 @@ def _not_read(reading: Reading) -> tuple[str, ...]:
     missing = []
     if reading.host is None:
         missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
-    if reading.cluster is None:
-        missing.append("checks that need the DCS were skipped")
-    return tuple(missing)
+    return (*missing, *not_made(checks.all_checks(), reading))
