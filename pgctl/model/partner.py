@@ -57,6 +57,8 @@ class Report(NamedTuple):
     lag: Lag | None = None
     repositories: tuple[str, ...] = ()
     """The hashes of the keys of its first and its second backup repository."""
+    highest_timeline: int = 0
+    """The highest one that it knows of in those repositories, of whichever cluster."""
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None

@@ -7,12 +7,13 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.backup import contents, kinds, operations, ownership, repository, schedule
+from pgctl.backup import contents, histories, kinds, operations, ownership, repository, schedule
 from pgctl.backup.agent import history_record
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.histories import Histories
+from pgctl.backup.inventory import read_top
 from pgctl.backup.operations import OfRepository
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import Archiver, PgBackRest
@@ -178,7 +179,8 @@ class Checks:
             if now - self._since < CHECK_SOON:  # they are on their way
                 return BUSY_EVERY
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else view.me in state.member_errors
-        symptoms = self._read_symptoms(view) if primary else ()
+        partner_is_silent = view.leads and bool(superseded.contact(view).failure)  # only the repository shows what it does
+        symptoms = (partner_is_silent, *(self._read_symptoms(view) if primary else ()))
         interval = CHECK_SOON if unsettled or self._has_news or any(symptoms) else _CHECK_EVERY
         if now - self._checked >= (interval if symptoms == self._symptoms else _CHECKS_APART):
             self._symptoms = symptoms
@@ -192,13 +194,9 @@ class Checks:
         return BUSY_EVERY if symptoms != self._symptoms or (primary and handle.survey.is_due(now)) else None
 
     def _read_symptoms(self, view: ReadView) -> tuple[object, ...]:
-        """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due.
-
-        A partner that does not answer may have been promoted, and only the repository would show that.
-        """
+        """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due."""
         state = self._handle.state(view)
-        partner_is_silent = bool(superseded.contact(view).failure)
-        return self._lacks_wal(view), sorted(state.member_errors), state.failed_test, partner_is_silent
+        return self._lacks_wal(view), sorted(state.member_errors), state.failed_test
 
     def _lacks_wal(self, view: ReadView) -> bool:
         if self._forwarder is not None:
@@ -218,13 +216,22 @@ class Checks:
                     return
 
     def _check_as_standby(self, view: View) -> None:
+        """The leader of a standby cluster also notes the timelines, because its partner may be lost and tell it of none."""
         error = ""
+        highest = 0
         try:
             tool = self._handle.tool()
             tool.write_files()
             tool.check_program(view.server.version // 10000)
-            tool.read_current()
+            archive = tool.read_current()
+            if view.leads and view.settings.standby_cluster is not None:
+                highest = histories.highest(read_top(tool.ask, archive.path))
         except ServerError as failure:
             error = str(failure)
+
+        def change(state: RepositoryState) -> RepositoryState:
+            state = state._replace(highest_timeline=max(state.highest_timeline, highest))
+            return schedule.with_member_error(state, view.me, error)
+
         if not self._handle.services.tasks.stopped():
-            self._handle.update(lambda state: schedule.with_member_error(state, view.me, error))
+            self._handle.update(change)

@@ -15,7 +15,6 @@ from pgctl.agent.shared.tasks import Task
 from pgctl.ha import superseded
 from pgctl.ha.types.view import View
 from pgctl.model import partner
-from pgctl.model.backup import BackupState
 from pgctl.model.documents import member_report
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
@@ -76,7 +75,7 @@ def _essence(report: Report | None) -> object:
     if report is None:
         return None
     roles = (report.term, report.leader, report.accepts_writes, report.streams, report.is_fenced, report.obstacle)
-    return roles, report.members, report.proxy, report.settings, report.repositories
+    return roles, report.members, report.proxy, report.settings, report.repositories, report.highest_timeline
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
@@ -194,16 +193,15 @@ class Link:
 
 
 def note_repositories(services: SharedServices, view: View, primary: Report) -> None:
-    """Stores which keys the primary cluster's backup repositories have. The members here then ask for them."""
+    """Stores what the primary cluster says of its backup repositories. The members here then ask for their keys."""
     pair = view.settings.pair
     if view.cluster is None or pair is None or pair.is_primary or not view.leads or primary.settings is None:
         return
-    if primary.repositories in ((), tuple(state.configuration for state in view.cluster.backup)):
+    if reports.with_repositories(view.cluster.backup, primary) == view.cluster.backup:
         return
     with suppress(StoreUnreachable, OutcomeUnknown):  # the next report brings them again
         stored, revision = services.store.read_backup(budget=_ANSWER_WITHIN)
-        states = (state._replace(configuration=keys) for state, keys in zip(stored, primary.repositories, strict=False))
-        services.store.write_backup(BackupState(*states), expect=revision, budget=_ANSWER_WITHIN)
+        services.store.write_backup(reports.with_repositories(stored, primary), expect=revision, budget=_ANSWER_WITHIN)
 
 
 def _lacks_clearance(view: View, pair: Pair) -> bool:

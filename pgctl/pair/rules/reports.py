@@ -5,6 +5,7 @@ from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted import LOGICAL
 from pgctl.ha.types.view import View
 from pgctl.model import hazards, health
+from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role, State
@@ -51,6 +52,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         last_commit=server.replay_timestamp or "",
         kept_from=kept_from or Lsn(0),
         repositories=tuple(state.configuration for state in cluster.backup),
+        highest_timeline=max(state.highest_timeline for state in cluster.backup),
         settings=cluster.config if view.leads and pair.is_primary else None,
         from_repository=last_wal.describe(view),
         hazard=hazards.of_standby_cluster(cluster) or "",
@@ -118,3 +120,14 @@ def after_member(contact: Contact, pair: Pair, report: Report, now: Instant) -> 
     if report.cleared_ago is None or report.term != pair.term:
         return contact
     return contact._replace(vouched_at=Instant(max(contact.vouched_at or 0, now - report.cleared_ago)))
+
+
+def with_repositories(own: BackupState, primary: Report) -> BackupState:
+    """Returns the standby cluster's state with the primary cluster's keys, and the timelines that a promotion must skip."""
+    if not primary.repositories:
+        return own
+    keyed = BackupState(
+        *(state._replace(configuration=keys) for state, keys in zip(own, primary.repositories, strict=False))
+    )
+    highest = max(own.first.highest_timeline, primary.highest_timeline)
+    return keyed._replace(first=keyed.first._replace(highest_timeline=highest))

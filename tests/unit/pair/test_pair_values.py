@@ -2,12 +2,13 @@
 
 import pytest
 
+from pgctl.model.backup import BackupState
 from pgctl.model.partner import Lag, Report
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair, Step, Term
 from pgctl.model.values.proxy import Proxy
 from pgctl.pair import networks
-from pgctl.pair.rules import following, lag
+from pgctl.pair.rules import following, lag, reports
 from pgctl.pair.rules.lag import Sample
 from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import programs
@@ -62,3 +63,10 @@ def test_the_proxy_finds_a_primary_at_the_other_site_and_keeps_readers_at_its_ow
     (file,) = programs.files(programs.HAPROXY, Proxy({"db1": "192.0.2.1"}), site, hosts.LAYOUT)
     assert "server dr1 10.0.0.1:5002 track is_primary/dr1" in file.text
     assert "is_standby/dr1" not in file.text
+
+
+def test_a_standby_cluster_keeps_the_highest_timeline_that_it_was_told():
+    told = Report("id", "prod", "a", repositories=("keys", ""), highest_timeline=6)
+    state = reports.with_repositories(BackupState(), told)
+    assert (state.first.configuration, state.first.highest_timeline) == ("keys", 6)
+    assert reports.with_repositories(state, told._replace(highest_timeline=0)) == state, "as by an earlier release"
