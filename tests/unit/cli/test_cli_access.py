@@ -283,3 +283,9 @@ def test_a_file_still_works_when_its_first_host_serves_another_cluster(site) -> 
     site.services["a"].store._store = site.prod.open("shop")
     assert site.ask(file, "GET", "/dcs").status == 401
     assert run(file, "list").output == site.prod.run("list").output
+
+
+def test_a_lifetime_that_is_no_whole_number_of_days_is_spelled_out(site) -> None:
+    for given, understood in (("30", "30 seconds"), ("1y6m", "365 days and 6 minutes")):
+        assert f"--expires means {understood}." in site.prod.run("access", "new", "bob", "--expires", given).stderr
+    assert "--expires" not in site.prod.run("access", "new", "bob", "--expires", "6months").stderr

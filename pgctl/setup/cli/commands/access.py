@@ -22,7 +22,7 @@ from pgctl.model import access_grants, health
 from pgctl.model.access_grants import Grant
 from pgctl.model.member import Member
 from pgctl.primitives.errors import RequestRefused, UsageError
-from pgctl.primitives.units import Wall
+from pgctl.primitives.units import Wall, show_count, show_list
 from pgctl.rest import certificates, schema
 from pgctl.rest.client import CallResult, MemberClient
 
@@ -101,7 +101,18 @@ def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifet
     _change(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
     context.sent_requests.append(f"access file for {grant.name}")
     messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
+    if lifetime % _DAY:  # 30 may have been meant as days, and 1y6m as 18 months
+        messages.write_lines(sys.stderr, f"--expires means {_spell_out(lifetime)}. Write days as 30d, months as 6months.")
     _try_file(context, section, members)
+
+
+def _spell_out(seconds: float) -> str:
+    """Returns a duration without rounding it, such as "365 days and 6 minutes"."""
+    parts = []
+    for unit, size in (("day", _DAY), ("hour", 3600), ("minute", 60), ("second", 1)):
+        count, seconds = divmod(seconds, size)
+        parts += [show_count(int(count), unit)] if count else []
+    return show_list(parts)
 
 
 def _make_stdout_private() -> None:
