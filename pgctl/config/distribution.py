@@ -9,6 +9,7 @@ from typing import NamedTuple
 _POSTGRESQL = "18"
 """The version to advise where packages have no default one."""
 _REPOSITORY = "https://download.postgresql.org/pub/repos/yum/reporpms/EL-{}-{}/pgdg-redhat-repo-latest.noarch.rpm"
+_EPEL = "https://dl.fedoraproject.org/pub/epel/epel-release-latest-{}.noarch.rpm"
 
 
 class Family(Enum):
@@ -51,6 +52,8 @@ class System(NamedTuple):
         extras = f"--enablerepo=pgdg-rhel{release}-extras " if {"etcd-server", "haproxy"} & set(packages) else ""
         lacks_repository = not self.has_pgdg and not set(packages) <= {"keepalived", "iproute2"}
         first = f"dnf install {_REPOSITORY.format(release, self.architecture)} && " if lacks_repository else ""
+        if "pgbackrest" in packages:  # it needs libssh2, which only EPEL has
+            first += f"dnf install {_EPEL.format(release)} && "
         return f"{first}dnf {extras}install {names}"
 
     def _package(self, package: str) -> str:

@@ -164,6 +164,7 @@ class Admission:
             "major": json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip()),
             "parameters": {name: value for name, value in parameters.items() if name in checked},
             "identifier": cluster.known_identifier,
+            "backups": bool(cluster.settings.postgresql.get("backup_repository")),
             "etcd": needs.etcd,
             "etcd_members": [{"name": each.name, "version": each.version} for each in (read_etcd() if needs.etcd else ())],
             "proxy": {"virtual_address": proxy.virtual_address, "pooler": proxy.pooler} if proxy and proxy.hosts else None,

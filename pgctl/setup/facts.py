@@ -138,6 +138,8 @@ class Needs(NamedTuple):
     etcd_members: tuple[EtcdStatus, ...] = ()
     proxy: Proxy | None = None
     proxy_advice: str = ""
+    backups: bool = False
+    """Whether the cluster has a backup repository, to which this member archives once it is the primary."""
     is_first: bool = False
     """Whether it begins a cluster."""
     adopts: bool = False
@@ -195,3 +197,4 @@ class Host(NamedTuple):
     firewalls: tuple[Firewall, ...] = ()
     proxies: ProxyHost = ProxyHost()
     virtual_address_answers: bool = False
+    pgbackrest_version: str | None = None

@@ -6,7 +6,7 @@ from shlex import quote
 from pgctl.config.distribution import Family, System
 from pgctl.config.layout import Layout
 from pgctl.model import memory_limits
-from pgctl.model.backup import is_older
+from pgctl.model.backup import is_older, pgbackrest_needed
 from pgctl.model.values import etcd_status
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.model.values.proxy import Proxy
@@ -37,6 +37,7 @@ def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
         yield from _of_adoption(host, needs) if needs.adopts else _of_data(host, needs, layout)
         yield from _of_other_servers(host, needs)
         yield from _of_settings(host, needs, layout)
+        yield from _of_backups(host, needs) if needs.backups else ()
     if not host.is_configured:
         of_servers = {needs.port} & {server.port for server in host.servers if server.runs}
         yield from (_port_taken(port) for port in host.taken_ports if port not in of_servers)
@@ -118,6 +119,16 @@ def _of_versions(versions: Mapping[str, str | None], system: System, advice: str
                 system.install_command(package),
                 f"If that brings no later version, take one from the program's makers. {advice}".strip(),
             )
+
+
+def _of_backups(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    version = host.pgbackrest_version
+    yield from _of_versions({"pgbackrest": version}, host.system, "The cluster has backups, so every member needs it.")
+    if version and (needed := pgbackrest_needed(version, needs.major)):
+        yield Obstacle(
+            f"pgbackrest {version} is too old: backups of PostgreSQL {needs.major} need {needed} or later",
+            advice="Install the version of the other hosts.",
+        )
 
 
 def _of_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:

@@ -64,6 +64,8 @@ def complete(here: Host, needs: Needs) -> Host:
         )
     if os.path.isabs(log_directory := str(needs.parameters.get("log_directory"))):
         here = here._replace(server_logs=directory(log_directory))
+    if needs.backups:
+        here = here._replace(pgbackrest_version=host.version_of("pgbackrest", "version"))
     if needs.proxy is not None:
         claims_address = needs.is_first and not here.is_configured and bool(needs.proxy.virtual_address)
         answers = claims_address and services.is_held(needs.proxy.virtual_address)

@@ -200,11 +200,12 @@ def test_a_witness_has_no_agent_and_keeps_its_certificate(first, tmp_path):
 def test_a_dry_run_tells_what_a_host_needs_and_no_secret_and_leaves_the_token(first):
     parameters = {"shared_buffers": "8GB", "archive_command": "push --password sesame"}
     settings = {"postgresql": {"parameters": parameters}, "proxy": {"hosts": {"db1": "192.0.2.1"}, "pooler": True}}
+    settings["postgresql"]["backup_repository"] = "/backups"
     first.store.write_config(settings, expect=None, budget=Seconds(5))
     etcd = (EtcdStatus("db1", "", version="3.5.16"),)
     needs = admission.read_needs(first.admission.tell_needs(admission.Inquiry(SECRET), first.own, lambda: etcd))
     assert (needs.data_dir, needs.bin_dir, needs.etcd, needs.etcd_members) == (MEMBER.data_dir, MEMBER.bin_dir, True, etcd)
-    assert needs.parameters == {"shared_buffers": "8GB"} and needs.proxy.pooler
+    assert needs.parameters == {"shared_buffers": "8GB"} and needs.proxy.pooler and needs.backups
     first.ask()
     for secret, why in ((SECRET, "valid only once"), ("6" * 32, "not known")):
         with pytest.raises(RequestRefused, match=why):

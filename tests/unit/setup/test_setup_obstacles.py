@@ -126,3 +126,12 @@ def test_a_directory_is_read_behind_its_link_and_a_new_volume_is_empty(tmp_path)
     (tmp_path / "volume/PG_VERSION").touch()
     assert survey.directory(f"{tmp_path}/link") == Directory(f"{tmp_path}/volume", True, is_empty=False, has_server=True)
     assert not survey.directory(f"{tmp_path}/link/PG_VERSION/below").is_usable
+
+
+def test_a_cluster_with_backups_needs_a_pgbackrest_that_knows_its_version():
+    needs = NEEDS._replace(backups=True, major=17)
+    host = HOST._replace(binaries={NEEDS.bin_dir: 17})
+    assert [each.command for each in find(needs, host)] == ["apt install pgbackrest"]
+    assert "too old" in find(needs, host, pgbackrest_version="2.45")[0].problem
+    assert find(needs, host, pgbackrest_version="2.55.1") == []
+    assert "epel-release-latest-9" in find(needs, host, system=System(Family.RED_HAT, "rhel", "9.6"))[0].command
