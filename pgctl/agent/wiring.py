@@ -14,8 +14,9 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, handlers, inspector, leadership, reload, shutdown, this_host
+from pgctl.agent import exit_switchover, extension, handlers, leadership, reload, shutdown, this_host
 from pgctl.agent import refusal as start_refusal
+from pgctl.agent.collectors import table as collectors
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
@@ -233,7 +234,7 @@ class Agent:
         return [
             self._watcher.task,
             services.hosts.task(services.tasks.stopped),
-            *inspector.Inspector(services).tasks(),
+            *collectors.tasks(services),
             self._notifier.task,
             analyzer.Analyzer(services).task,
             start_refusal.task(services),

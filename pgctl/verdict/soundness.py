@@ -1,4 +1,4 @@
-"""Checks of what the members find unsound on their hosts and in their servers. Pure."""
+"""Checks of what the members observe on their hosts and in their servers. Pure."""
 
 import json
 import shlex

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.postgresql.sql import connection, inspection
+from pgctl.postgresql.sql import connection, observations
 from pgctl.primitives.errors import ServerError
 from tests.contract.certificates import Authority
 from tests.contract.pg_fixtures import member, soon
@@ -46,7 +46,7 @@ def test_files_that_the_server_would_refuse_are_noticed_when_they_change(alpha, 
 def test_a_subscription_that_does_not_reach_its_publisher_has_no_worker(alpha, tmp_path):
     alpha.sql(f"CREATE SUBSCRIPTION orders CONNECTION 'host={tmp_path} port=1' PUBLICATION p WITH (connect = false)")
     with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
-        assert inspection.subscription_workers(conn, soon()) == {}
+        assert observations.subscription_workers(conn, soon()) == {}
         alpha.sql("ALTER SUBSCRIPTION orders ENABLE")
         name = '"orders" of the database "postgres"'
-        assert eventually(lambda: inspection.subscription_workers(conn, soon())[name].pid is None)
+        assert eventually(lambda: observations.subscription_workers(conn, soon())[name].pid is None)

@@ -8,13 +8,13 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.agent import inspector
+from pgctl.agent.collectors import proxies
 from pgctl.model.server import Phase
 from pgctl.model.serving import ID_LIMIT, Cause, Holder
 from pgctl.model.values.proxy import Proxy
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.serving import LoginProbe
-from pgctl.postgresql.sql import connection, inspection, wraparound
+from pgctl.postgresql.sql import connection, observations, wraparound
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
@@ -112,17 +112,17 @@ def test_a_server_that_has_stopped_for_wraparound_says_so(alpha: Member, pg_bind
     assert found.stopped and found.cause == 'the slot "feed" holds back VACUUM'
 
 
-def test_an_inspection_finds_subscriptions_collations_and_dead_addresses(alpha: Member) -> None:
+def test_an_agent_observes_subscriptions_collations_and_dead_addresses(alpha: Member) -> None:
     def inspect():
         with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
-            return inspection.read(conn, soon())
+            return observations.read(conn, soon())
 
     alpha.sql("CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)")
-    assert inspect().subscriptions == (), "it is disabled"
+    assert inspect().async_subscriptions == (), "it is disabled"
     alpha.sql("ALTER SUBSCRIPTION s ENABLE")
-    assert inspect().subscriptions == (("postgres", "s"),)
+    assert inspect().async_subscriptions == (("postgres", "s"),)
     alpha.sql("ALTER SUBSCRIPTION s SET (synchronous_commit = on)")
-    assert inspect().subscriptions == ()
+    assert inspect().async_subscriptions == ()
 
     icu = alpha.sql("SELECT collversion FROM pg_collation WHERE collname = 'de-x-icu'")
     if icu and alpha.look().version >= 150000:
@@ -134,10 +134,10 @@ def test_an_inspection_finds_subscriptions_collations_and_dead_addresses(alpha: 
         alpha.sql('CREATE COLLATION public.sorted FROM "de-x-icu"')
         alpha.sql("CREATE INDEX ON public.carts (name COLLATE public.sorted)")
     with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
-        assert "postgres" in inspection.databases(conn, soon())
-        found = inspection.read_database(conn, soon())
+        assert "postgres" in observations.databases(conn, soon())
+        found = observations.read_database(conn, soon())
     assert (found.collations, found.unlogged_tables) == ({"sorted": icu[0][0]} if icu else {}, ("postgres.public.carts",))
 
     port = alpha.section.port
     proxy = Proxy({"a": "127.0.0.1", "b": "127.0.0.2"}, pooler=True)
-    assert inspector.probe(proxy, "a", port, port, port) == ("a", ("127.0.0.2",), ("b",), ("127.0.0.2",))
+    assert proxies.probe(proxy, "a", port, port, port) == ("a", ("127.0.0.2",), ("b",), ("127.0.0.2",))

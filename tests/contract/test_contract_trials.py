@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.agent.inspection.trial_runner import TrialRunner
+from pgctl.agent.collectors.database_trials import DatabaseTrials
 from pgctl.config.sections import Credentials
 from pgctl.postgresql.operations import trials
-from pgctl.postgresql.sql import connection, inspection
+from pgctl.postgresql.sql import connection, observations
 from tests.contract.pg_fixtures import DYNAMIC, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -20,10 +20,10 @@ def alpha(tmp_path, pg_bindir):
 
 
 def failures(alpha):
-    runner = TrialRunner()
+    runner = DatabaseTrials()
     instance = alpha.server.configured()
     with connection.local(instance, "inspection", soon()) as conn:
-        runner.try_databases(instance, inspection.databases(conn, soon()), conn)
+        runner.try_databases(instance, observations.databases(conn, soon()), conn)
     assert not runner.untried
     return {failure.target: failure.trial for failure in runner.failures}
 

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 from greenlet import getcurrent
 
-from pgctl.agent import inspector, wiring
+from pgctl.agent import wiring
+from pgctl.agent.collectors import databases, host, logins, proxies, server_log
 from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
-from pgctl.model.member_report import MemberReport
 from pgctl.primitives.errors import ServerError
 from tests.sim.local_server import nothing
 from tests.sim.scheduler import sleep
@@ -37,11 +37,11 @@ OF_FEATURES = tuple(
 
 SUBSTITUTES = (
     (analyzer, "Analysis", lambda timeline: SimpleNamespace(proceed=_work, analyzed=0)),
-    (
-        inspector,
-        "Examiner",
-        lambda services: SimpleNamespace(examine=nothing, read_log=nothing, renew_catalogs=nothing, findings=MemberReport),
+    *(
+        (kind, "collect", nothing)
+        for kind in (databases.Databases, host.ConfigurationFiles, logins.Logins, server_log.ServerLog)
     ),
-    (inspector, "updates", SimpleNamespace(installed_version=str, is_replaced=lambda pid: False)),
-    (inspector, "net", SimpleNamespace(responds=lambda *_: True, accepts=lambda *_: True, is_own_address=lambda _: False)),
+    (databases.Databases, "renew_catalogs", nothing),
+    (host, "updates", SimpleNamespace(installed_version=str, is_replaced=lambda pid: False)),
+    (proxies, "net", SimpleNamespace(responds=lambda *_: True, accepts=lambda *_: True, is_own_address=lambda _: False)),
 )

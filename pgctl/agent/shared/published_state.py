@@ -13,6 +13,7 @@ from typing import Any
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.agent.shared.lease import SharedLease
+from pgctl.agent.shared.observations import Observations
 from pgctl.agent.shared.tasks import Tasks, TaskState
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster
@@ -115,7 +116,7 @@ class PublishedState:
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
         """What has been heard of the other cluster of a pair."""
-        self.observations = MemberReport()
+        self.collected = Observations()
         self.renew_observations: Callable[[], None] = lambda: None
         """Queries the server for `observations`, unless that has just been done."""
         self.repeat_trials: Callable[[], None] = lambda: None
@@ -172,6 +173,11 @@ class PublishedState:
         """When the published WAL positions were read."""
         view, (positions, read_at) = self.last_view, self._positions
         return max(view.now, read_at) if positions is not None and view.server.reported(positions) else view.now
+
+    @property
+    def observations(self) -> MemberReport:
+        """The fields of the report that the collectors fill."""
+        return self.collected.report()
 
     @property
     def last_view(self) -> View:

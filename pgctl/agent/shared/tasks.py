@@ -116,6 +116,12 @@ class Tasks:
                     state.circumstances = circumstances
                     self._plan(state, state.task.delay)
 
+    def bring_forward(self, name: str, pause: float = 0.0) -> None:
+        """Has that task of the table run after at most so many seconds. Before `start` this does nothing."""
+        with self._lock:
+            if name in self._states:
+                self._plan(self._states[name], pause)
+
     def run_now(self, name: str, work: Callable[[], None], covered_by: tuple[str, ...] = ()) -> bool:
         """Begins a task for which a cycle asks. Returns False if its last run has not ended, or if it gets no thread."""
         task = Task(name, work, covered_by=covered_by)

@@ -57,7 +57,7 @@ _TOGETHER = 4.0
 
 
 def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[ErrorMessage]:
-    """Yields a quote, without its times, for each entry that is a complaint of the server itself."""
+    """Yields an error message, without its times, for each entry that is a complaint of the server itself."""
     ended = _ended_processes(entries)
     output: list[str] = []
     for entry in filter(_may_be_own, entries):
@@ -162,24 +162,24 @@ class Tally:
     """Counts the repetitions of messages. Two that differ only in numbers, such as a pid or an LSN, are the same."""
 
     def __init__(self) -> None:
-        self._quotes: dict[tuple[str, str], ErrorMessage] = {}
+        self._errors: dict[tuple[str, str], ErrorMessage] = {}
 
-    def add(self, quote: ErrorMessage, now: float) -> None:
-        key = quote.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", quote.message)
-        known = self._quotes.pop(key, ErrorMessage(first=now, times=0))
-        self._quotes[key] = quote._replace(
-            detail=quote.detail or known.detail, first=known.first, last=now, times=known.times + 1
+    def add(self, error: ErrorMessage, now: float) -> None:
+        key = error.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", error.message)
+        known = self._errors.pop(key, ErrorMessage(first=now, times=0))
+        self._errors[key] = error._replace(
+            detail=error.detail or known.detail, first=known.first, last=now, times=known.times + 1
         )
-        if len(self._quotes) > _MOST_KEPT:
-            del self._quotes[next(iter(self._quotes))]
+        if len(self._errors) > _MOST_KEPT:
+            del self._errors[next(iter(self._errors))]
 
     def forget(self, subject: Subject, *, before: float) -> None:
         """Forgets the messages about a subject that have not been repeated since then."""
-        self._quotes = {key: each for key, each in self._quotes.items() if each.subject != subject or each.last >= before}
+        self._errors = {key: each for key, each in self._errors.items() if each.subject != subject or each.last >= before}
 
     def latest(self, subject: Subject) -> tuple[ErrorMessage, ...]:
         """Returns the most severe messages of the last attempt, in the order of the log."""
-        about = [quote for quote in self._quotes.values() if quote.subject == subject]
-        recent = [quote for quote in about if about[-1].last - quote.last <= _TOGETHER]
-        severest = sorted(recent, key=lambda quote: _LEVELS.index(quote.message.partition(":")[0]))[-_MOST_QUOTED:]
-        return tuple(quote for quote in recent if quote in severest)
+        about = [error for error in self._errors.values() if error.subject == subject]
+        recent = [error for error in about if about[-1].last - error.last <= _TOGETHER]
+        severest = sorted(recent, key=lambda error: _LEVELS.index(error.message.partition(":")[0]))[-_MOST_QUOTED:]
+        return tuple(error for error in recent if error in severest)

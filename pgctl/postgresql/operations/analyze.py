@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection, inspection
+from pgctl.postgresql.sql import connection, observations
 from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.errors import Postponed, ServerError
 from pgctl.primitives.units import Seconds
@@ -72,7 +72,7 @@ class Analysis:
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN)) as watcher:
             if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_ANSWER_WITHIN))[0]:
                 return
-            databases = inspection.databases(watcher, instance.after(_ANSWER_WITHIN))
+            databases = observations.databases(watcher, instance.after(_ANSWER_WITHIN))
             for database in (each for each in databases if each not in self._finished_databases):
                 if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_ANSWER_WITHIN))[0]:
                     raise Postponed("nearly all of max_connections are in use")

@@ -15,7 +15,7 @@ from pgctl.model.trials import FailedTrial, Trial
 from pgctl.postgresql import version
 from pgctl.postgresql.config import requirements
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection, inspection, roles
+from pgctl.postgresql.sql import connection, observations, roles
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
 from pgctl.primitives import net
 from pgctl.primitives.errors import ServerError
@@ -45,7 +45,7 @@ def try_database(
 ) -> tuple[MemberReport | None, tuple[FailedTrial, ...]]:
     """Opens a session in a database, unless the caller has just done so.
 
-    Returns what `inspection.read_database` reads, if it could, and the failures.
+    Returns what `observations.read_database` reads, if it could, and the failures.
     """
     deadline = instance.after(_DATABASE_WITHIN)
     try:
@@ -53,7 +53,7 @@ def try_database(
             conn = session or stack.enter_context(
                 connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_WITHIN)
             )
-            return inspection.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
+            return observations.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
     except (SessionRefused, QueryFailed) as error:
         if error.sqlstate.startswith(_GONE):
             return None, ()

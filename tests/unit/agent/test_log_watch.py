@@ -3,7 +3,7 @@
 import os
 from dataclasses import replace
 
-from pgctl.agent.inspection.log_watch import LogWatch
+from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.server import Server

@@ -2,9 +2,9 @@
 
 import pytest
 
-from pgctl.agent.inspection.subscriptions import SubscriptionWatch
+from pgctl.agent.collectors.subscriptions import SubscriptionWatch
 from pgctl.postgresql.failures import Failures
-from pgctl.postgresql.sql.inspection import Worker
+from pgctl.postgresql.sql.observations import Worker
 from tests.unit.agent.fakes import FakeClock
 
 

@@ -1,11 +1,9 @@
-"""Decides when each trial is due, and keeps its outcome. A trial whose outcome is unknown keeps the last one."""
+"""Decides when the trial of each database is due, and keeps its outcome. A trial without one keeps the last one."""
 
 import math
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 
 from pgctl.model.member_report import MemberReport
-from pgctl.model.server_config import Upstream
 from pgctl.model.trials import FailedTrial, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
@@ -23,14 +21,14 @@ _MOST_PUBLISHED = 20
 _SKIPPED_FOR = 3600.0
 
 
-class TrialRunner:
-    """One thread at a time may run trials. Any thread may read the outcomes, which are replaced as a whole."""
+class DatabaseTrials:
+    """One thread at a time may use it. It calls `on_progress` when `left` or `untried` may have changed."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_progress: Callable[[], None] = lambda: None) -> None:
+        self._on_progress = on_progress
         self.databases: Mapping[str, MemberReport] = {}
         """What was read in each database."""
         self._of_databases: Mapping[str, tuple[FailedTrial, ...]] = {}
-        self._of_logins: Mapping[tuple[str, str], FailedTrial] = {}
         self._tried_at: dict[str, float] = {}
         self._due: set[str] = set()
         self.untried: frozenset[str] = frozenset()
@@ -43,17 +41,13 @@ class TrialRunner:
         """Returns the failures. A library that several databases lack is there once."""
         local = {(failure.trial, failure.target): failure for each in self._of_databases.values() for failure in each}
         skipped_last = sorted(local.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
-        return (*self._of_logins.values(), *skipped_last)[:_MOST_PUBLISHED]
-
-    @property
-    def failed_logins(self) -> Mapping[tuple[str, str], FailedTrial]:
-        """Returns the failures by trial and member."""
-        return self._of_logins
+        return tuple(skipped_last)[:_MOST_PUBLISHED]
 
     def request_all(self, now: float) -> None:
         """Has the next round visit every database."""
         self._due = set(self._tried_at)
         self.untried |= {name for name, tried_at in self._tried_at.items() if now - tried_at > _RECENT}
+        self._on_progress()
 
     def try_databases(self, instance: Instance, names: tuple[str, ...], session: Connection) -> None:
         """Visits the databases that are due. `session` has just been opened in the agent's own database."""
@@ -65,6 +59,7 @@ class TrialRunner:
         unknown = 0
         while due and unknown < _MOST_UNKNOWN:
             self.left = len(due)
+            self._on_progress()
             name = due.pop(0)
             self._tried_at[name] = instance.clock.now()
             try:
@@ -89,35 +84,13 @@ class TrialRunner:
         return [name for name in by_wait if name in due]
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
-        inspection, failed = trials.try_database(instance, name, session)
+        observed, failed = trials.try_database(instance, name, session)
         if failed or name in self._of_databases:
-            self._of_databases = {**self._of_databases, name: tuple(_cleaned(instance, failure) for failure in failed)}
-        if inspection is not None:
-            self.databases = {**self.databases, name: inspection}
-
-    def try_logins(self, instance: Instance, upstreams: list[Upstream], *, rewind: bool) -> None:
-        """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would."""
-        kinds: dict[str, Callable[[Instance, Upstream], FailedTrial | None]] = {Trial.REPLICATION: trials.try_replication}
-        if rewind:
-            kinds[Trial.REWIND] = trials.try_rewind
-        failures = {}
-        for upstream in upstreams:
-            for trial, attempt in kinds.items():
-                key = trial, upstream.name
-                try:
-                    failure = attempt(instance, upstream)
-                except ServerError:
-                    failure = self._of_logins.get(key)
-                if failure is not None:
-                    failures[key] = _cleaned(instance, failure)
-                    if trial == Trial.REPLICATION and not failure.sqlstate:  # the server was not reached at all
-                        break
-        if refused := [failure.role for failure in failures.values() if failure.sqlstate]:
-            with suppress(ServerError):
-                expired = trials.expired_roles(instance, refused)
-                failures = {key: failure._replace(expired=failure.role in expired) for key, failure in failures.items()}
-        self._of_logins = failures
+            self._of_databases = {**self._of_databases, name: tuple(cleaned(instance, failure) for failure in failed)}
+        if observed is not None:
+            self.databases = {**self.databases, name: observed}
 
 
-def _cleaned(instance: Instance, failure: FailedTrial) -> FailedTrial:
+def cleaned(instance: Instance, failure: FailedTrial) -> FailedTrial:
+    """Returns the failure without secrets."""
     return failure._replace(message=quoting.clean(failure.message, instance.passwords))

@@ -2,17 +2,18 @@
 
 from dataclasses import replace
 
-from pgctl.agent.inspector import Inspector
+from pgctl.agent.collectors import table
+from pgctl.agent.shared.observations import Part
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.server import Server
 from tests.unit.agent import site, snapshots
-from tests.unit.agent.fakes import FakeClock, rest_services
+from tests.unit.agent.fakes import FakeClock, SteppedTasks, rest_services
 
 
-class Standby(Inspector):
+class Standby:
     """Its server sorts by version 2.41, and can no longer be asked."""
 
     def __init__(self):
@@ -20,11 +21,15 @@ class Standby(Inspector):
         self.services.name = "b"
         section = PostgresSection("/nonexistent")
         self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
-        super().__init__(self.services)
-        self._examiner._catalogs = MemberReport(collations={"de_DE": "2.41"})
+        self.services.tasks = SteppedTasks(self.services.clock)
+        self.services.tasks.start(task for task in table.tasks(self.services) if task.name == "hazard")
+        self.observe(collations={"de_DE": "2.41"}, failed_trials=())
+
+    def observe(self, **fields):
+        self.services.published_state.collected.put("databases", Part(MemberReport(**fields)))
 
     def hazard(self, leader, version=None, **own):
-        """After a poll in which that leader answers with that version, or not at all."""
+        """After some seconds in which that leader answers with that version, or not at all."""
         cluster, published = site.cluster("a", "b", "c", leader=leader), self.services.published_state
         answers = (
             {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version}, **own)} if version else {}
@@ -32,8 +37,8 @@ class Standby(Inspector):
         self.services.client.answers = answers
         view = replace(published.last_view, cluster=cluster, server=ServerState(Phase.DOWN))
         published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
-        self.poll()
-        return published.observations.hazard
+        self.services.tasks.see(view, 4)
+        return published.observations.hazard or ""
 
 
 def test_a_hazard_outlasts_the_leader_and_ends_with_its_cause():
@@ -66,3 +71,10 @@ def test_requests_cannot_flood_the_servers_with_trials():
     for _ in range(5):
         standby.services.published_state.repeat_trials()
     assert standby.services.client.asked == 2
+
+
+def test_a_new_observation_is_compared_at_once():
+    standby = Standby()
+    assert standby.hazard("a", "2.41") == ""
+    standby.observe(collations={"de_DE": "2.42"}, failed_trials=())
+    assert standby.hazard("a", "2.41") == "collation"

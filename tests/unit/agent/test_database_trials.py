@@ -3,7 +3,7 @@
 import pytest
 import urllib3
 
-from pgctl.agent.inspection.trial_runner import TrialRunner
+from pgctl.agent.collectors.database_trials import DatabaseTrials
 from pgctl.config.sections import PostgresSection
 from pgctl.model.member_report import MemberReport
 from pgctl.postgresql.instance import Instance
@@ -19,7 +19,7 @@ NAMES = tuple(f"db{number}" for number in range(300))
 class Server:
     def __init__(self):
         self.instance = Instance(PostgresSection("/nonexistent"), "prod", "a", FakeClock(), {})
-        self.runner = TrialRunner()
+        self.runner = DatabaseTrials()
         self.busy = ()
 
     def try_database(self, instance, name, _session):

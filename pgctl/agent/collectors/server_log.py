@@ -3,9 +3,14 @@
 from collections.abc import Callable
 from contextlib import suppress
 
+from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.databases import Databases
+from pgctl.agent.collectors.subscriptions import Subscriptions
+from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
 from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.member_report import MemberReport
 from pgctl.model.observations import Page
 from pgctl.model.server import Phase
 from pgctl.postgresql.instance import Instance
@@ -20,6 +25,24 @@ _SLACK = 10.0
 """Seconds beyond `loop_wait` by which a message may come before the view that shows its trouble."""
 _CONFIRMED_WITHIN = 60.0
 _MOST_SUSPECTS = 10
+
+
+class ServerLog(Collector):
+    """Reads and truncates the log, and has other collectors verify what it says about pages and subscriptions."""
+
+    name = "server log"
+
+    def __init__(self, services: SharedServices, databases: Databases, subscriptions: Subscriptions) -> None:
+        super().__init__(services)
+        self._databases = databases
+        self._subscriptions = subscriptions
+        self._watch = LogWatch(services.server, subscriptions.watch.note_logged)
+
+    def collect(self, view: View, _is_requested: bool) -> None:
+        self._publish(view, MemberReport(errors=self._watch.poll(view)))
+        self._databases.suspect(self._watch.take_suspect_pages())
+        if self._subscriptions.watch.is_due(self._services.clock.now()):
+            self._subscriptions.bring_forward()
 
 
 class LogWatch:
@@ -58,7 +81,7 @@ class LogWatch:
                 self._tally.forget(subject, before=now - view.settings.loop_wait - _SLACK)
         self._tally.forget(Subject.CRASH, before=now - CRASHES_COUNT_FOR)
         subjects = (*(subject for subject, is_troubled in troubles.items() if is_troubled), Subject.CRASH)
-        return tuple(quote for subject in subjects for quote in self._tally.latest(subject))
+        return tuple(message for subject in subjects for message in self._tally.latest(subject))
 
     def take_suspect_pages(self) -> list[Page]:
         pages = self.suspect_pages
@@ -67,11 +90,11 @@ class LogWatch:
 
     def _read_log(self, instance: Instance, now: float) -> None:
         logged = self._tail.read_and_bound(instance)
-        for quote in complaints.pick(logged, instance.passwords):
-            if quote.subject != Subject.CRASH:
-                self._tally.add(quote, now)
+        for message in complaints.pick(logged, instance.passwords):
+            if message.subject != Subject.CRASH:
+                self._tally.add(message, now)
             elif self._has_own_log:
-                self._unconfirmed.append((quote, self._read_at))
+                self._unconfirmed.append((message, self._read_at))
         if error := complaints.worker_error(logged):
             self._on_worker_error(error)
         pages = (*self.suspect_pages, *complaints.suspect_pages(logged))
@@ -88,8 +111,8 @@ class LogWatch:
         if self._unconfirmed and phase in (Phase.PRIMARY, Phase.STANDBY):
             with suppress(OSError):
                 started_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
-        for quote, since in self._unconfirmed:
+        for message, since in self._unconfirmed:
             if since <= started_at:
-                self._tally.add(quote, now)
+                self._tally.add(message, now)
         oldest = max(started_at, now - _CONFIRMED_WITHIN)
-        self._unconfirmed = [(quote, since) for quote, since in self._unconfirmed if since > oldest]
+        self._unconfirmed = [(message, since) for message, since in self._unconfirmed if since > oldest]

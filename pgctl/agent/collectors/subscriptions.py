@@ -1,12 +1,20 @@
 """Notices subscriptions whose workers keep failing. PostgreSQL starts such a worker again every few seconds."""
 
 import math
+import threading
 from collections.abc import Mapping
 
+from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import NEVER
+from pgctl.ha.types.view import View
 from pgctl.model.error_messages import Subject
 from pgctl.postgresql.failures import Failures
-from pgctl.postgresql.sql.inspection import Worker
+from pgctl.postgresql.sql import observations
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.sql.observations import Worker
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _APART = 6.0
 """The least seconds between two samples: a little more than the default of wal_retrieve_retry_interval."""
@@ -31,7 +39,7 @@ class SubscriptionWatch:
         self._is_suspicious = True
 
     def is_due(self, now: float) -> bool:
-        """Returns whether a sample is needed before the next examination of the server."""
+        """Returns whether a sample is needed before the next visit to the databases."""
         return self._is_suspicious and now - self._sampled_at >= _APART
 
     def compare(self, workers: Mapping[str, Worker], now: float) -> None:
@@ -60,3 +68,26 @@ class SubscriptionWatch:
         if self._logged:
             return ServerError("a logical replication worker has exited", detail=self._logged, hint=_HINT)
         return ServerError("its worker does not start, does not reach the publisher, or keeps exiting", hint=_HINT)
+
+
+class Subscriptions(Collector):
+    """Takes further samples while a worker is under suspicion. `Databases` takes the regular ones."""
+
+    name = "subscriptions"
+    every = NEVER
+    needs_server = True
+
+    def __init__(self, services: SharedServices) -> None:
+        super().__init__(services)
+        self.watch = SubscriptionWatch(services.server.failures)
+        self._comparing = threading.Lock()
+
+    def collect(self, _view: View, _is_requested: bool) -> None:
+        if self.watch.is_due(self._services.clock.now()):
+            self._query(self.sample)
+
+    def sample(self, conn: Connection, deadline: Instant) -> None:
+        """Raises ServerError. Any thread may call it."""
+        workers = observations.subscription_workers(conn, deadline)
+        with self._comparing:
+            self.watch.compare(workers, self._services.clock.now())

@@ -1,0 +1,134 @@
+"""Observes the server's catalogs, statistics and data files, and runs the trials of its databases."""
+
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+
+from pgctl.agent.collectors import collector
+from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.database_trials import DatabaseTrials
+from pgctl.agent.collectors.host import ConfigurationFiles
+from pgctl.agent.collectors.subscriptions import Subscriptions
+from pgctl.agent.shared.observations import Part
+from pgctl.agent.shared.services import SharedServices
+from pgctl.ha.types.view import View
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import ChecksumFailures, Page
+from pgctl.model.server import Phase
+from pgctl.postgresql import data_check
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.messages import tail
+from pgctl.postgresql.sql import observations
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+_BEFORE_SWITCHOVER = 120.0
+"""Seconds before a scheduled switchover at which all databases are tried."""
+_CATALOGS_GOOD_FOR = 0.5
+"""Seconds for which a primary's catalogs are not read again for a request."""
+_WITHIN = 10.0
+_MOST_PAGES = 10
+_MOST_TABLES = 3
+
+
+class Databases(Collector):
+    """It uses one session for all that it can, also for other collectors, because a login costs more than the queries."""
+
+    name = "databases"
+    every = 60.0
+    needs_server = True
+
+    def __init__(self, services: SharedServices, files: ConfigurationFiles, subscriptions: Subscriptions) -> None:
+        super().__init__(services)
+        self._files = files
+        self._subscriptions = subscriptions
+        self._trials = DatabaseTrials(self._publish_progress)
+        self._all_tried_for: object = None
+        self._catalogs_read_at = -_CATALOGS_GOOD_FOR
+        self._suspects: deque[Page] = deque(maxlen=_MOST_PAGES)
+        self._damaged: tuple[Page, ...] = ()
+        self._counted: tuple[ChecksumFailures, ...] = ()
+        self._repaired: tuple[ChecksumFailures, ...] = ()
+        """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
+
+    def condition(self, view: View) -> object:
+        return view.server.postmaster and _occasion(view)
+
+    def suspect(self, pages: Iterable[Page]) -> None:
+        """Has the pages verified that the server has complained of. Any thread may call it."""
+        if new := [page for page in pages if page not in self._damaged]:
+            self._suspects.extend(new)
+            self.bring_forward()
+
+    def renew_catalogs(self, view: View) -> None:
+        """Reads a primary's subscriptions and collations, without waiting for the trials. Any thread may call it."""
+        clock = self._services.clock
+        is_due = clock.now() - self._catalogs_read_at >= _CATALOGS_GOOD_FOR
+        if is_due and view.server.phase is Phase.PRIMARY and collector.is_askable(view):
+            self._query(partial(self._read_catalogs, view))
+            self._catalogs_read_at = clock.now()
+
+    def collect(self, view: View, is_requested: bool) -> None:
+        instance = self._services.server.configured()
+        if is_requested or _occasion(view) != self._all_tried_for:
+            self._all_tried_for = _occasion(view)
+            self._trials.request_all(instance.clock.now())
+        if view.server.start_error:
+            self._files.are_in_doubt = True
+        volumes = data_check.volumes(instance, tail.files(instance))
+        self._publish(view, MemberReport(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes), "data files")
+        self._query(partial(self._read_server, view), _WITHIN)
+        self._verify_pages(view, instance)
+
+    def _read_server(self, view: View, conn: Connection, deadline: Instant) -> None:
+        self._read_catalogs(view, conn, deadline)
+        names = observations.databases(conn, deadline)
+        with suppress(ServerError):
+            self._publish(view, MemberReport(limits=observations.limits(conn, deadline)), "limits")
+            self._counted = observations.checksum_failures(conn, deadline)
+            if observations.has_refused_setting(conn, deadline):
+                self._files.are_in_doubt = True
+            self._subscriptions.sample(conn, deadline)
+        self._trials.try_databases(self._services.server.configured(), names, conn)
+        self._publish_trials(view)
+        self._publish_progress()
+
+    def _read_catalogs(self, view: View, conn: Connection, deadline: Instant) -> None:
+        with suppress(ServerError):  # the trial of its database reports a lasting error, such as of a locale
+            self._publish(view, observations.read(conn, deadline), "catalogs")
+
+    def _publish_trials(self, view: View) -> None:
+        databases = self._trials.databases.values()
+        collations = {name: version for each in databases for name, version in (each.collations or {}).items()}
+        tables = tuple(name for each in databases for name in each.unlogged_tables or ())[:_MOST_TABLES]
+        self._publish(view, MemberReport(collations=collations, unlogged_tables=tables, failed_trials=self._trials.failures))
+
+    def _publish_progress(self) -> None:
+        """Publishes how far the trials are. A new failure does not wait for the end of a long round."""
+        published = self._services.published_state
+        known = published.observations.failed_trials
+        if known is not None and not {*self._trials.failures} <= {*known}:
+            self._publish_trials(published.last_view)
+        progress = MemberReport(trials_left=self._trials.left, untried_databases=len(self._trials.untried))
+        published.collected.put("progress of trials", Part(progress))
+
+    def _verify_pages(self, view: View, instance: Instance) -> None:
+        """Verifies the pages that the server has complained of, and again those that were damaged."""
+        known = self._damaged
+        suspects = [self._suspects.popleft() for _ in range(len(self._suspects))]
+        pages = list(dict.fromkeys((*known, *suspects)))[:_MOST_PAGES]
+        self._damaged = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
+        if known and not self._damaged:
+            self._repaired = self._counted
+        failures = tuple(row for row in self._counted if self._damaged or row not in self._repaired)
+        self._publish(view, MemberReport(damaged_pages=self._damaged, checksum_failures=failures), "pages")
+
+
+def _occasion(view: View) -> object:
+    """Returns a value that changes when all databases are to be tried."""
+    request = view.last_read.failover_request if view.last_read else None
+    scheduled_at = request.scheduled_at if request else None
+    is_switchover_near = scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER
+    return view.server.postmaster, is_switchover_near

@@ -1,0 +1,66 @@
+"""Compares this member's observations with the leader's, so that an election knows its hazard."""
+
+from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.shared.services import SharedServices
+from pgctl.ha.types.view import View
+from pgctl.model import hazards
+from pgctl.model.cluster import Cluster
+from pgctl.model.member_report import NO_REPORT, MemberReport
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+
+_WITH_PROXIES_EVERY = 15.0
+_WITHIN = Seconds(2.0)
+
+
+class OwnHazard(Collector):
+    name = "hazard"
+    every = 60.0
+
+    def __init__(self, services: SharedServices) -> None:
+        super().__init__(services)
+        self._hazard = ""
+        self._compared = _inputs(NO_REPORT)
+
+    def condition(self, view: View) -> object:
+        return view.last_read and view.last_read.leader_name
+
+    def follow_observations(self) -> None:
+        """Plans a run if this member's side of the comparison has changed. Requested trials end with one anyway."""
+        own = self._services.published_state.observations
+        if _inputs(own) != self._compared and not own.trials_under_way:
+            self.bring_forward()
+
+    def collect(self, view: View, is_requested: bool) -> float | None:
+        """The last hazard stays while no leader answers: that is when an election needs it."""
+        own = self._services.published_state.observations
+        self._compared = _inputs(own)
+        hazard = self._compare(view.last_read, own, is_requested) if view.last_read else None
+        if hazard is not None and hazard != self._hazard:
+            self._hazard = hazard
+            self._publish(view, MemberReport(hazard=hazard))
+            self._services.wakeup.set()
+        if hazard is None or hazard:
+            return SOON
+        return _WITH_PROXIES_EVERY if view.settings.proxy else None
+
+    def _compare(self, cluster: Cluster, own: MemberReport, is_requested: bool) -> str | None:
+        """Returns the hazard, which may be empty, or None if it is unknown.
+
+        For a request the leader repeats its trials too, so that both outcomes are of the same moment.
+        """
+        leader = cluster.leader_member
+        if leader is None or not leader.api_url:
+            return None
+        if leader.name == self._services.name:
+            return ""
+        path = schema.with_trials(_WITHIN / 2) if is_requested else schema.DETAILED_FOR_POLLS
+        (answer,) = self._services.client.status([leader], budget=_WITHIN, path=path)
+        if not answer.reachable:
+            return None
+        return hazards.find(cluster, PeerStatus(self._services.name, True, report=own), answer) or ""
+
+
+def _inputs(own: MemberReport) -> object:
+    return own.proxy, own.failed_trials, own.collations

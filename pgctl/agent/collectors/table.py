@@ -1,0 +1,52 @@
+"""The table of the collectors, and which of them a request runs."""
+
+from pgctl.agent.collectors.databases import Databases
+from pgctl.agent.collectors.hazard import OwnHazard
+from pgctl.agent.collectors.host import ConfigurationFiles, Updates
+from pgctl.agent.collectors.logins import Logins
+from pgctl.agent.collectors.proxies import Proxies
+from pgctl.agent.collectors.server_log import ServerLog
+from pgctl.agent.collectors.subscriptions import Subscriptions
+from pgctl.agent.shared.observations import Part
+from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.shared.tasks import Task
+from pgctl.model.member_report import MemberReport
+
+_TRIALS_GOOD_FOR = 1.0
+"""Seconds for which trials are not repeated for a request, so that no client can flood the servers with sessions."""
+
+
+def tasks(services: SharedServices) -> list[Task]:
+    """Returns the collectors' tasks, and lets the threads of the REST API run them for a request."""
+    published = services.published_state
+    updates = Updates(services)
+    proxies = Proxies(services)
+    files = ConfigurationFiles(services)
+    subscriptions = Subscriptions(services)
+    databases = Databases(services, files, subscriptions)
+    hazard = OwnHazard(services)
+    # Each of these may use what those before it have observed.
+    with_trials = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
+    repeated_at = -_TRIALS_GOOD_FOR
+
+    def renew() -> None:
+        updates.run_for_request()
+        proxies.confirm_address(published.last_view)
+        databases.renew_catalogs(published.last_view)
+
+    def repeat_trials() -> None:
+        nonlocal repeated_at
+        if services.clock.now() - repeated_at < _TRIALS_GOOD_FOR:
+            return
+        published.collected.put("request", Part(MemberReport(trials_under_way=True)))
+        try:
+            for each in with_trials:
+                each.run_for_request()
+        finally:
+            repeated_at = services.clock.now()
+            published.collected.put("request", Part(MemberReport(trials_under_way=False)))
+
+    published.renew_observations = renew
+    published.repeat_trials = repeat_trials
+    published.collected.on_change = hazard.follow_observations
+    return [each.task for each in (updates, proxies, subscriptions, *with_trials)]
