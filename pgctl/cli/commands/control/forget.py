@@ -11,8 +11,8 @@ from pgctl.cli.output import prompt
 from pgctl.model import health
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import member_report
 from pgctl.model.member import slot_name
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.rest import operations, schema
@@ -129,8 +129,8 @@ def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[Call
         if answer.call.name in names:
             found[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
             continue
-        for sender in json_values.rows(answer.document.get("replication")):
-            name = json_values.text(sender.get("application_name"))
+        for sender in member_report.read(answer.document).replication or ():
+            name = sender.application_name
             if name and name in names:
                 found.setdefault(name, f"the server of {name} streams from {answer.call.name}")
     return found

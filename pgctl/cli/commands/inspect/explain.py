@@ -13,6 +13,7 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.cli.views import without_store
+from pgctl.model.documents import member_report
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.rest import schema
@@ -84,11 +85,12 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
     document = answer.document
     if "sentence" in document:
         return {"name": name, **document}
-    if "patroni" in document:
+    report = member_report.read(document)
+    if report.state is not None:  # Patroni answers any unknown path with its status
         return {
             "name": name,
-            "role": document.get("role"),
-            "state": document.get("state"),
+            "role": report.role,
+            "state": report.state,
             "problem": "it runs Patroni, which does not explain itself",
         }
     refused = answer.response.status in (401, 403)
