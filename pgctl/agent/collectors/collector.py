@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.agent.shared.observations import Part
+from pgctl.agent.shared.observations import Part, incarnation
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.jobs import Owns
@@ -20,6 +20,8 @@ from pgctl.primitives.units import Instant, Seconds
 SOON = 3.0
 """Seconds between two runs of a cheap collector, and for which a server is left alone after a start or a promotion."""
 QUERY_WITHIN = Seconds(2.0)
+_LONGEST_RUN = 60.0
+"""Seconds beyond two intervals for which an observation is good, so that one slow or failed run leaves no gap."""
 
 
 class Collector(ABC):
@@ -28,7 +30,7 @@ class Collector(ABC):
     name: str
     every = SOON
     needs_server = False
-    """It waits until the server `is_askable`."""
+    """It waits until the server `is_askable`, and what it observes ends with that server's `incarnation`."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
@@ -40,7 +42,7 @@ class Collector(ABC):
 
     def condition(self, view: View) -> object:
         """Returns the value of `Task.condition`."""
-        return not self.needs_server or view.server.postmaster is not None
+        return not self.needs_server or incarnation(view)
 
     @abstractmethod
     def collect(self, view: View, is_requested: bool, /) -> float | None:
@@ -62,7 +64,9 @@ class Collector(ABC):
 
     def _publish(self, view: View, fields: MemberReport, part: str | None = None, *, adds_to: str | None = None) -> None:
         """Publishes what was observed since that view. A collector names its parts if they can fail separately."""
-        self._services.published_state.collected.put(part or self.name, Part(fields, adds_to))
+        good_until = self._services.clock.now() + 2 * self.every + _LONGEST_RUN
+        server = incarnation(view) if self.needs_server else None
+        self._services.published_state.collected.put(part or self.name, Part(fields, adds_to, good_until, server))
 
     def _query(self, read: Callable[[Connection, Instant], None], within: float = 2 * QUERY_WITHIN) -> None:
         """Calls `read` with a new session and a deadline. The cycles report a server that gives the agent no session."""

@@ -45,16 +45,18 @@ class Databases(Collector):
         self._files = files
         self._subscriptions = subscriptions
         self._trials = DatabaseTrials(self._publish_progress)
+        self._published_failures = self._trials.failures
         self._all_tried_for: object = None
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
         self._suspects: deque[Page] = deque(maxlen=_MOST_PAGES)
         self._damaged: tuple[Page, ...] = ()
-        self._counted: tuple[ChecksumFailures, ...] = ()
+        self._counted: tuple[ChecksumFailures, ...] | None = None
+        self._is_repair_new = False
         self._repaired: tuple[ChecksumFailures, ...] = ()
         """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
 
     def condition(self, view: View) -> object:
-        return view.server.postmaster and _occasion(view)
+        return (server := super().condition(view)) and (server, _occasion(view))
 
     def suspect(self, pages: Iterable[Page]) -> None:
         """Has the pages verified that the server has complained of. Any thread may call it."""
@@ -79,6 +81,7 @@ class Databases(Collector):
             self._files.are_in_doubt = True
         volumes = data_check.volumes(instance, tail.files(instance))
         self._publish(view, MemberReport(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes), "data files")
+        self._counted = None
         self._query(partial(self._read_server, view), _WITHIN)
         self._verify_pages(view, instance)
 
@@ -100,16 +103,16 @@ class Databases(Collector):
             self._publish(view, observations.read(conn, deadline), "catalogs")
 
     def _publish_trials(self, view: View) -> None:
+        self._published_failures = self._trials.failures
         databases = self._trials.databases.values()
         collations = {name: version for each in databases for name, version in (each.collations or {}).items()}
         tables = tuple(name for each in databases for name in each.unlogged_tables or ())[:_MOST_TABLES]
         self._publish(view, MemberReport(collations=collations, unlogged_tables=tables, failed_trials=self._trials.failures))
 
     def _publish_progress(self) -> None:
-        """Publishes how far the trials are. A new failure does not wait for the end of a long round."""
+        """Publishes how far the trials are. A changed outcome does not wait for the end of a long round."""
         published = self._services.published_state
-        known = published.observations.failed_trials
-        if known is not None and not {*self._trials.failures} <= {*known}:
+        if self._trials.failures != self._published_failures and published.observations.failed_trials is not None:
             self._publish_trials(published.last_view)
         progress = MemberReport(trials_left=self._trials.left, untried_databases=len(self._trials.untried))
         published.collected.put("progress of trials", Part(progress))
@@ -120,10 +123,15 @@ class Databases(Collector):
         suspects = [self._suspects.popleft() for _ in range(len(self._suspects))]
         pages = list(dict.fromkeys((*known, *suspects)))[:_MOST_PAGES]
         self._damaged = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
-        if known and not self._damaged:
+        self._is_repair_new |= bool(known) and not self._damaged
+        self._publish(view, MemberReport(damaged_pages=self._damaged), "pages")
+        if self._counted is None:
+            return
+        if self._is_repair_new:
             self._repaired = self._counted
+            self._is_repair_new = False
         failures = tuple(row for row in self._counted if self._damaged or row not in self._repaired)
-        self._publish(view, MemberReport(damaged_pages=self._damaged, checksum_failures=failures), "pages")
+        self._publish(view, MemberReport(checksum_failures=failures), "checksum failures")
 
 
 def _occasion(view: View) -> object:

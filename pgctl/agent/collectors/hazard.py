@@ -1,6 +1,7 @@
 """Compares this member's observations with the leader's, so that an election knows its hazard."""
 
 from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
 from pgctl.model import hazards
@@ -10,7 +11,8 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
-_WITH_PROXIES_EVERY = 15.0
+_SOONER = 15.0
+"""Seconds between two comparisons if there are proxies, or if one side has not run its trials."""
 _WITHIN = Seconds(2.0)
 
 
@@ -21,6 +23,7 @@ class OwnHazard(Collector):
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
         self._hazard = ""
+        self._is_incomplete = False
         self._compared = _inputs(NO_REPORT)
 
     def condition(self, view: View) -> object:
@@ -39,11 +42,11 @@ class OwnHazard(Collector):
         hazard = self._compare(view.last_read, own, is_requested) if view.last_read else None
         if hazard is not None and hazard != self._hazard:
             self._hazard = hazard
-            self._publish(view, MemberReport(hazard=hazard))
+            self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
             self._services.wakeup.set()
         if hazard is None or hazard:
             return SOON
-        return _WITH_PROXIES_EVERY if view.settings.proxy else None
+        return _SOONER if view.settings.proxy or self._is_incomplete else None
 
     def _compare(self, cluster: Cluster, own: MemberReport, is_requested: bool) -> str | None:
         """Returns the hazard, which may be empty, or None if it is unknown.
@@ -59,7 +62,11 @@ class OwnHazard(Collector):
         (answer,) = self._services.client.status([leader], budget=_WITHIN, path=path)
         if not answer.reachable:
             return None
-        return hazards.find(cluster, PeerStatus(self._services.name, True, report=own), answer) or ""
+        if hazard := hazards.find(cluster, PeerStatus(self._services.name, True, report=own), answer):
+            return hazard
+        # A server that has just started has not been observed yet. Patroni's never is.
+        self._is_incomplete = own.failed_trials is None or (not answer.patroni and answer.report.failed_trials is None)
+        return None if self._is_incomplete and self._hazard not in ("", hazards.Hazard.PROXY) else ""
 
 
 def _inputs(own: MemberReport) -> object:

@@ -42,7 +42,7 @@ class Logins(Collector):
 
     def condition(self, view: View) -> object:
         running = [(member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING]
-        return view.server.postmaster and (view.server.postmaster, running)
+        return (server := super().condition(view)) and (server, running)
 
     def collect(self, view: View, _is_requested: bool) -> float | None:
         """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""

@@ -44,7 +44,7 @@ class SubscriptionWatch:
 
     def compare(self, workers: Mapping[str, Worker], now: float) -> None:
         """Compares a sample with the last one. A failure ends when a worker has lasted, and has ended its transaction."""
-        if now - self._sampled_at < _APART:
+        if workers and now - self._sampled_at < _APART:
             return
         self._is_suspicious = False
         for name in self._workers.keys() - workers.keys():

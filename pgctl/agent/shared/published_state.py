@@ -177,7 +177,7 @@ class PublishedState:
     @property
     def observations(self) -> MemberReport:
         """The fields of the report that the collectors fill."""
-        return self.collected.report()
+        return self.collected.report(self.last_view)
 
     @property
     def last_view(self) -> View:

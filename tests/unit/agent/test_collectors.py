@@ -1,13 +1,16 @@
-"""A standby compares itself with the leader, and remembers the result for the election."""
+"""What the collectors publish, and for how long. A standby's hazard is remembered for the election."""
 
 from dataclasses import replace
 
+import pytest
+
 from pgctl.agent.collectors import table
+from pgctl.agent.collectors.collector import Collector
 from pgctl.agent.shared.observations import Part
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server import Phase, Postmaster, ServerState
 from pgctl.postgresql.server import Server
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, rest_services
@@ -30,6 +33,7 @@ class Standby:
 
     def hazard(self, leader, version=None, **own):
         """After some seconds in which that leader answers with that version, or not at all."""
+        own = {"failed_trials": [], **own}
         cluster, published = site.cluster("a", "b", "c", leader=leader), self.services.published_state
         answers = (
             {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version}, **own)} if version else {}
@@ -78,3 +82,38 @@ def test_a_new_observation_is_compared_at_once():
     assert standby.hazard("a", "2.41") == ""
     standby.observe(collations={"de_DE": "2.42"}, failed_trials=())
     assert standby.hazard("a", "2.41") == "collation"
+
+
+def test_a_hazard_does_not_end_because_one_side_is_unknown():
+    standby = Standby()
+    assert standby.hazard("a", "2.36") == standby.hazard("a", "2.41", failed_trials=None) == "collation"
+    standby.observe()
+    assert standby.hazard("a", "2.36") == "collation"
+
+
+class Tables(Collector):
+    name = "tables"
+    needs_server = True
+
+    def collect(self, view, _is_requested):
+        self._publish(view, MemberReport(unlogged_tables=("carts",)))
+
+
+@pytest.mark.parametrize(
+    ("later", "change", "tables"),
+    [
+        (10, {}, ("carts",)),
+        (100, {}, None),
+        (1, {"phase": Phase.PRIMARY}, None),
+        (1, {"postmaster": Postmaster(7, 7.0)}, None),
+        (1, {"phase": Phase.DOWN, "postmaster": None}, None),
+    ],
+)
+def test_an_observation_ends_with_its_age_and_with_its_server(later, change, tables):
+    services = Standby().services
+    published = services.published_state
+    view = replace(published.last_view, server=snapshots.standby())
+    published.set_view(view)
+    Tables(services).run_for_request()
+    published.set_view(replace(view, now=view.now + later, server=replace(view.server, **change)))
+    assert published.read().observations.unlogged_tables == tables
