@@ -22,7 +22,10 @@ from pgctl.primitives.units import Instant, parse_bool
 
 log = logging.getLogger(__name__)
 
-_HBA_ERRORS = "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
+_HBA_LINES = "SELECT line_number, type IS NOT NULL, error FROM pg_hba_file_rules ORDER BY line_number"
+"""A line stops a start if it could not be parsed, and then it has no type. The column `error` does not tell: it also has
+warnings, as for `hostssl` without SSL, and it lacks some errors.
+"""
 _FILES = """
 SELECT sourcefile FROM pg_file_settings WHERE sourcefile IS NOT NULL
 UNION SELECT current_setting('hba_file') UNION SELECT 'postgresql.auto.conf'"""
@@ -73,11 +76,16 @@ def read_inputs(instance: Instance, deadline: Instant) -> Inputs:
 
 def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     try:
-        return tuple(f"line {number} is invalid: {error}" for number, error in conn.rows(_HBA_ERRORS, None, deadline))
+        lines = conn.rows(_HBA_LINES, None, deadline)
     except QueryFailed as error:
         if error.sqlstate not in _UNREADABLE_FILE:
             raise
         return (error.message,)
+    if not lines:
+        return ("the file is invalid: it contains no entries",)
+    return tuple(
+        f"line {number} is invalid" + (f": {error}" if error else "") for number, is_parsed, error in lines if not is_parsed
+    )
 
 
 def start_error(instance: Instance, conf: ServerConfig, inputs: Inputs, deadline: Instant) -> ServerError | None:
