@@ -22,6 +22,7 @@ class Subject(StrEnum):
     ARCHIVE = "archive"
     # The others are failures of the agent's work, and not from the server's log.
     JOB = "job"  # such as a start, a clone or a rewind
+    REQUEST = "request"  # a requested job after which others have succeeded, so it explains no present trouble
     METHOD = "method"  # a way to clone
     SCRIPT = "script"
     TASK = "task"
@@ -30,7 +31,7 @@ class Subject(StrEnum):
     SUBSCRIPTION = "subscription"
 
 
-NOT_REPEATED = (Subject.JOB, Subject.METHOD, Subject.SCRIPT)
+NOT_REPEATED = (Subject.JOB, Subject.REQUEST, Subject.METHOD, Subject.SCRIPT)
 """The agent may never run such work again, so a reload ends its failures."""
 OPTIONAL_TASKS = frozenset({"analyze", "DCS watch", "etcd leader", "end of refusal", "removed members", "last backup"})
 """These tasks only speed up, tidy up or inform. The cluster serves, fails over and keeps its data without them."""

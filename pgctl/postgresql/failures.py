@@ -61,6 +61,11 @@ class Failures:
             if key[0] == subject and work in (None, key[1]):
                 self._entries.pop(key, None)
 
+    def move(self, subject: Subject, work: str, to: Subject) -> None:
+        """Gives the failure of that work another subject, if there is one."""
+        if entry := self._entries.pop((subject, work), None):
+            self._entries[to, work] = entry._replace(error=entry.error._replace(subject=to))
+
     def standing(self) -> tuple[ErrorMessage, ...]:
         """Returns the failures to publish."""
         entries = list(self._entries.values())

@@ -28,7 +28,8 @@ def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -
     for answer in reading.answers:
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
             continue  # the finding about its server quotes the cause
-        for error in reading.failures(answer.name, subject):
+        earlier = reading.failures(answer.name, Subject.REQUEST) if subject is Subject.JOB else ()
+        for error in (*earlier, *reading.failures(answer.name, subject)):
             if subject is Subject.TASK and error.work in error_messages.OPTIONAL_TASKS:
                 continue  # an earlier release reports this also if the work is only postponed
             if error.work and recent in (None, reading.now.timestamp() - error.last < RECENT):

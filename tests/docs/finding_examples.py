@@ -161,7 +161,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "script": (failed("db2", "script", "on_start", "the on_start script failed with status 2: Operation not permitted"),),
     "task": (failed("db1", "task", "resume the pooler 192.0.2.20:6432", "Connection refused", 9),),
     "job": (
-        failed("db2", "job", "reinitialize", "could not clone: No space left on device"),
+        failed("db2", "request", "reinitialize", "could not clone: No space left on device"),
         failed("db2", "method", "wal_g", "the command of the method wal_g ended with status 1: no backups found"),
     ),
     "crash": (on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),),

@@ -14,7 +14,7 @@ from functools import partial
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
-from pgctl.ha.types.jobs import Job, Owns
+from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild
 from pgctl.ha.types.view import JobState
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.error_messages import Subject
@@ -54,6 +54,8 @@ class Jobs:
         self._lock = threading.Lock()
         """It guards changes of the state, so that either `withdraw` or the job's point of no return comes first."""
         self._is_past_return = False
+        self._failed_requests: set[str] = set()
+        """The names of the requested jobs that have failed since the last success."""
         self._pool = pool
         self._call: Call[None] | None = None
 
@@ -139,13 +141,12 @@ class Jobs:
 
     def _run(self, job: Job, cancelled: threading.Event) -> None:
         begun = self._clock.now()
-        failures = self._steps.server.failures
         failure: PgctlError | None = PgctlError("an unexpected error, see the log")
         result = None
         try:
             result = self._functions[type(job)](self._steps_of(cancelled), job)
             failure = None
-            failures.clear(Subject.JOB)
+            self._note_success(job)
             took = show_duration(self._clock.now() - begun, compact=True)
             log.info("%s done  took=%s%s", job.name, took, f" {result}" if result else "")
         except PgctlError as error:
@@ -156,8 +157,24 @@ class Jobs:
         finally:
             is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA  # its requester gets the reason
             if failure is not None and not (cancelled.is_set() or is_refusal):
-                failures.note(Subject.JOB, job.name, failure)
+                self._note_failure(job, failure)
             self._end(result or job.name, failure)
+
+    def _note_failure(self, job: Job, failure: PgctlError) -> None:
+        failures = self._steps.server.failures
+        failures.note(Subject.JOB, job.name, failure)
+        if job.request_id or job.by:
+            failures.clear(Subject.REQUEST, job.name)
+            self._failed_requests.add(job.name)
+
+    def _note_success(self, job: Job) -> None:
+        """Ends the failures of the agent's own attempts. That of a request stays until the requested work is done."""
+        failures = self._steps.server.failures
+        while self._failed_requests:
+            failures.move(Subject.JOB, self._failed_requests.pop(), Subject.REQUEST)
+        failures.clear(Subject.JOB)
+        for name in (Clone.name, Rebuild.name) if isinstance(job, Clone | Rebuild) else (job.name,):
+            failures.clear(Subject.REQUEST, name)
 
     def _end(self, result: str, failure: PgctlError | None) -> None:
         clean = self._steps.server.failures.clean

@@ -438,3 +438,18 @@ def test_a_failure_is_published_without_secrets_until_a_job_succeeds(runner: Job
     (quote,) = runner.server.failures.standing()
     assert (quote.work, quote.message, quote.hint) == ("clone", "it broke: password=(hidden)", "Mend it.")
     assert runner.outcome(Clone(source=SOURCE)).ok and not runner.server.failures.standing()
+
+
+@pytest.mark.parametrize(("origin", "left"), [({}, []), ({"request_id": 1}, ["request"]), ({"by": "ann"}, ["request"])])
+def test_the_failure_of_a_request_outlasts_the_success_of_other_work(runner, origin, left):
+    jobs = runner.jobs()
+
+    def succeeds(job):
+        assert jobs.start(job) is None and jobs.wait(PATIENCE)
+        return jobs.latest().ok
+
+    runner.server.fails["start"] = [ServerError("it broke")]
+    assert not succeeds(Restart(**origin))
+    assert succeeds(StartStandby())
+    assert [error.subject for error in runner.server.failures.standing()] == left
+    assert succeeds(Restart()) and not runner.server.failures.standing()
