@@ -22,6 +22,7 @@ from pgctl.model.observations import (
     Replication,
     Sender,
     Subscription,
+    UnreachedAgent,
     Volume,
     WalPositions,
 )
@@ -142,6 +143,9 @@ class MemberReport(NamedTuple):
     limits: tuple[Limit, ...] | None = None
     volumes: tuple[Volume, ...] | None = None
     edits: tuple[Edit, ...] | None = None
+    unreached_agents: tuple[UnreachedAgent, ...] | None = None
+    agent_uptime_s: float | None = None
+    """Its agent has run for at least so many seconds."""
     job: JobProgress | None = None
     """None also if no job runs."""
     standbys_needed: int | None = None

@@ -153,3 +153,12 @@ class Edit(NamedTuple):
     """What that key needs to keep the change: all lines, or each `name=value`. It is empty if that would show a secret."""
     is_local: bool = False
     """The member's own configuration file sets that key."""
+
+
+class UnreachedAgent(NamedTuple):
+    """A member that has its key in the DCS, and whose REST API has given no answer `for_s` seconds."""
+
+    name: str = ""
+    address: str = ""
+    problem: str = ""
+    for_s: float = 0.0

@@ -4,6 +4,7 @@ from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.collectors.hazard import OwnHazard
 from pgctl.agent.collectors.host import ConfigurationFiles, Updates
 from pgctl.agent.collectors.logins import Logins
+from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.collectors.proxies import Proxies
 from pgctl.agent.collectors.server_log import ServerLog
 from pgctl.agent.collectors.subscriptions import Subscriptions
@@ -49,4 +50,4 @@ def tasks(services: SharedServices) -> list[Task]:
     published.renew_observations = renew
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations
-    return [each.task for each in (updates, proxies, subscriptions, *with_trials)]
+    return [each.task for each in (updates, proxies, subscriptions, OtherAgents(services), *with_trials)]

@@ -6,12 +6,17 @@ import pytest
 
 from pgctl.agent.collectors import table
 from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.shared.observations import Part
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Phase, Postmaster, ServerState
 from pgctl.postgresql.server import Server
+from pgctl.primitives.net import Response
+from pgctl.rest.client import CallResult
+from pgctl.verdict import soundness
+from tests.docs import finding_examples
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, rest_services
 
@@ -117,3 +122,36 @@ def test_an_observation_ends_with_its_age_and_with_its_server(later, change, tab
     Tables(services).run_for_request()
     published.set_view(replace(view, now=view.now + later, server=replace(view.server, **change)))
     assert published.read().observations.unlogged_tables == tables
+
+
+def test_an_agent_is_unreached_from_its_second_failure_until_it_answers():
+    services = Standby().services
+    published = services.published_state
+    collector = OtherAgents(services)
+    whole = site.cluster("a", "b", "c", leader="a")
+
+    def unreached(*closed, cluster=whole):
+        services.client.call_all = lambda calls, budget: [
+            CallResult(call, None if call.name in closed else Response(503, {}, b"")) for call in calls
+        ]
+        published.set_view(replace(published.last_view, cluster=cluster))
+        collector.run_for_request()
+        agents = published.observations.unreached_agents
+        return None if agents is None else [each.name for each in agents]
+
+    assert [unreached("c"), unreached("c"), unreached(), unreached("c")] == [[], ["c"], [], []]
+    assert unreached("c", cluster=site.cluster("a", "b", leader="a")) == []
+    assert unreached("c", cluster=None) is None
+
+
+@pytest.mark.parametrize(
+    ("uptime", "for_s", "lost", "is_found"),
+    [(60, 3, (), True), (3, 60, (), False), (60, 60, ("db2",), False), (None, 20, (), False), (None, 60, (), True)],
+)
+def test_neither_a_restart_nor_a_lost_host_is_taken_for_a_closed_port(uptime, for_s, lost, is_found):
+    unreached = {"name": "db2", "address": "192.0.2.2:8008", "for_s": for_s}
+    reading = finding_examples.read(
+        own={"db1": {"unreached_agents": [unreached]}, "db2": {"agent_uptime_s": uptime}}, lost=lost
+    )
+    problems = [each.problem for each in soundness.unreached_agents(reading)]
+    assert problems == (["db1 cannot reach the agent of db2 at 192.0.2.2:8008"] if is_found else [])

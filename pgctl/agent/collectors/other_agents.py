@@ -1,0 +1,47 @@
+"""Observes whether this agent reaches the REST API of the other members, which a switchover and an election need."""
+
+from collections.abc import Mapping
+
+from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.shared.services import SharedServices
+from pgctl.ha.types.view import View
+from pgctl.model.member_report import MemberReport
+from pgctl.model.observations import UnreachedAgent
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall
+
+_WITHIN = Seconds(2.0)
+
+
+class OtherAgents(Collector):
+    """A failure counts from its second time in a row. Without the DCS it is unknown who should answer."""
+
+    name = "other agents"
+    every = 12.0
+
+    def __init__(self, services: SharedServices) -> None:
+        super().__init__(services)
+        self._started_at = services.clock.now()
+        self._failing_since: Mapping[ApiCall, float] = {}
+
+    def collect(self, view: View, _is_requested: bool) -> float | None:
+        now = self._services.clock.now()
+        others = [member for member in view.cluster.members if member.name != view.me] if view.cluster else []
+        calls = [ApiCall(each.name, each.api_url, path=schema.LIVENESS, is_poll=True) for each in others if each.api_url]
+        results = self._services.client.call_all(calls, budget=_WITHIN)
+        problems = {call: result.problem for call, result in zip(calls, results, strict=True) if result.response is None}
+        unreached = tuple(
+            UnreachedAgent(call.name, _address(call.api_url), problem, round(now - self._failing_since[call]))
+            for call, problem in problems.items()
+            if call in self._failing_since
+        )
+        self._failing_since = {call: self._failing_since.get(call, now) for call in problems}
+        uptime = round(now - self._started_at)
+        self._publish(view, MemberReport(unreached_agents=unreached if view.cluster else None, agent_uptime_s=uptime))
+        return SOON if problems else None
+
+
+def _address(api_url: str) -> str:
+    """Returns the host and port of any text, without a login."""
+    return api_url.partition("://")[2].partition("/")[0].rpartition("@")[2]
