@@ -15,6 +15,7 @@ _FAILED = (State.START_FAILED, State.RESTART_FAILED)
 IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 REPLAY_WITHIN = 30.0
 """Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
+LOWER_THERE_FIRST = "set the remote primary's value here with `pgctl edit-config`, or lower it there first"
 IN_THE_PAST = "Cannot schedule restart in the past"
 
 
@@ -91,6 +92,13 @@ def is_due(cluster: Cluster, member: Member) -> bool:
     """Whether a restart is pending that brings something, now or after the leader's."""
     stuck = bool(waiting(cluster.leader_member)) or member.state == State.RESTORED
     return member.pending_restart and not (stuck and in_vain(member.pending_restart_reason))
+
+
+def held_by_remote_primary(cluster: Cluster) -> str | None:
+    """Returns which limits no restart in a standby cluster can lower, or None. `LOWER_THERE_FIRST` is what would help."""
+    leader = cluster.leader_member
+    held = [f"{each.name} to {each.new}" for each in (leader.pending_restart_reason if leader else ()) if each.waits]
+    return f"a restart would not lower {', '.join(held)}, because the remote primary has more" if held else None
 
 
 def _shrinks(change: PendingParameter) -> bool:

@@ -111,6 +111,7 @@ def test_a_standby_is_not_restarted_for_a_limit_that_it_cannot_have(prod):
     assert result.exit_code == 1 and "max_connections cannot be lowered until the leader is restarted" in result.stderr
     pend(prod, "a", lowered(waits=True))  # a standby leader, whose own primary has more
     assert prod.run(*CRON).exit_code == 0 and not order
+    assert "a restart would not lower max_connections" in prod.run("restart", "prod", "--pending").output
 
 
 @pytest.mark.parametrize("how", ["--dry-run", "--force"])

@@ -91,6 +91,8 @@ def restart(
         context.print_message(
             "No restart is pending." if wanted.pending else f"{cluster.scope} has no member with the role {role}."
         )
+        if wanted.pending and (held := restarts.held_by_remote_primary(cluster)):
+            context.print_message(f"In {cluster.scope} {held}: {restarts.LOWER_THERE_FIRST}.")
         context.print_output(member_operations.render((), already_printed=True))
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
     down = {} if at else restart_risks.down_members(context, cluster, patient=for_cron and not sys.stdout.isatty())
