@@ -15,7 +15,7 @@ from pgctl.model.server import Phase, Postmaster, ServerState
 from pgctl.postgresql.server import Server
 from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult
-from pgctl.verdict import soundness
+from pgctl.verdict import observed
 from tests.docs import finding_examples
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, rest_services
@@ -153,5 +153,5 @@ def test_neither_a_restart_nor_a_lost_host_is_taken_for_a_closed_port(uptime, fo
     reading = finding_examples.read(
         own={"db1": {"unreached_agents": [unreached]}, "db2": {"agent_uptime_s": uptime}}, lost=lost
     )
-    problems = [each.problem for each in soundness.unreached_agents(reading)]
+    problems = [each.problem for each in observed.unreached_agents(reading)]
     assert problems == (["db1 cannot reach the agent of db2 at 192.0.2.2:8008"] if is_found else [])
