@@ -297,7 +297,7 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports all pending restarts as one finding, because one command restarts the members in the right order."""
     waiting: dict[str, list[str]] = {}
     for member in cluster.members:
-        if member.pending_restart:
+        if restarts.is_due(cluster, member):
             changes = ", ".join(f"{each.name}: {each.old} -> {each.new}" for each in member.pending_restart_reason)
             waiting.setdefault(changes or "the parameters are not reported", []).append(member.name)
     if waiting:
@@ -307,6 +307,8 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    if held := restarts.held_by_remote_primary(cluster):
+        yield Finding(held, "PostgreSQL allows no standby less than its primary has", restarts.LOWER_THERE_FIRST)
     for fault in settings.errors(settings.plain_numbers(cluster.config or {})):
         yield Finding(
             fault, "it is in the cluster's settings, which `pgctl show-config` prints", reading.command("edit-config")

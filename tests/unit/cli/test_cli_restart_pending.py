@@ -240,3 +240,12 @@ def test_a_restart_that_outlasts_its_request_is_followed_to_its_event(prod, whil
     while_waiting(lambda: prod.member("b", pgctl={"deeds": [event]}))
     result = prod.run("restart", "--force")
     assert (result.exit_code, order) == (code, rest) and "b: checkpoint" in result.stdout
+
+
+@pytest.mark.parametrize("more", [{}, {"shared_buffers": {"old_value": "1GB", "new_value": "2GB"}}])
+def test_list_and_doctor_show_a_restart_as_pending_only_if_it_would_help(prod, more):
+    for name in "abc":
+        pend(prod, name, more | lowered(waits=True))
+    for command, advice in (("list", "Pending restart"), ("doctor", "--pending")):
+        shown = prod.run(command, "prod").stdout
+        assert "a restart would not lower max_connections" in shown and (advice in shown) == bool(more)
