@@ -177,6 +177,8 @@ CHECKS = (
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
+    Check("agent-link", _WARNING, "A switchover to it may be refused, and a failover may overlook its WAL.",
+          observed.unreached_agents, _RISK, needs="unreached_agents"),
     Check("next-start", _ERROR, "It keeps its former configuration, and stays down after a crash or a reboot.",
           partial(failures.of_work, Subject.FILES), _PROBLEM, needs="errors"),
     Check("subscription-worker", _ERROR, "Its tables fall behind, and the publisher keeps WAL for it.",

@@ -125,6 +125,7 @@ def without_wal() -> Reading:
 
 
 _BEHIND = Lsn(END - 2 * GB)
+_UNREACHED = {"name": "db3", "address": "192.0.2.3:8008", "problem": "no answer within 2.0 s"}
 _PAGE = [{"path": "base/5/16384", "block": 7}]
 _SUBSCRIPTION = {"db1": {"async_subscriptions": [{"database": "shop", "name": "orders"}]}}
 _NO_PASSWORD = 'FATAL: password authentication failed for user "replicator"'
@@ -178,6 +179,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         ),
         read(member("db3", receive_lsn=_BEHIND, replay_lsn=_BEHIND)),
     ),
+    "agent-link": (read(own={"db1": {"unreached_agents": [_UNREACHED]}, "db3": {"agent_uptime_s": 600}}),),
     "agent": (
         read(lost=("db3",)),
         answering("db3", report=NO_REPORT, refused=True, problem="answered 401", access_problem=AccessProblem.PASSWORD),

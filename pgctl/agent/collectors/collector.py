@@ -29,6 +29,7 @@ class Collector(ABC):
 
     name: str
     every = SOON
+    delay = SOON
     needs_server = False
     """It waits until the server `is_askable`, and what it observes ends with that server's `incarnation`."""
 
@@ -38,7 +39,7 @@ class Collector(ABC):
 
     @property
     def task(self) -> Task:
-        return Task(self.name, self._run, self.every, self.condition, delay=SOON)
+        return Task(self.name, self._run, self.every, self.condition, self.delay)
 
     def condition(self, view: View) -> object:
         """Returns the value of `Task.condition`."""

@@ -19,11 +19,15 @@ class OtherAgents(Collector):
 
     name = "other agents"
     every = 12.0
+    delay = 0.0
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
         self._started_at = services.clock.now()
         self._failing_since: Mapping[ApiCall, float] = {}
+
+    def condition(self, view: View) -> object:
+        return view.cluster is not None
 
     def collect(self, view: View, _is_requested: bool) -> float | None:
         now = self._services.clock.now()
