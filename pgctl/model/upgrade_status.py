@@ -1,5 +1,6 @@
 """How a major upgrade stands, as far as the DCS shows it. Pure."""
 
+from pgctl.model import health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import Step
@@ -7,9 +8,24 @@ from pgctl.primitives.units import show_bytes
 
 
 def lag(cluster: Cluster) -> int | None:
-    """Bytes of WAL that the server of the other version has yet to apply; None if the leader keeps none for it."""
+    """Bytes of WAL that the server of the other version has yet to apply; None if that is unknown.
+
+    Only a primary that runs writes its own position and those of its slots as of one moment.
+    """
+    if not health.is_leading(cluster.leader_member):
+        return None
     reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps(slot)), default=None)
     return None if reached is None else lsns.lag(cluster.status.optime, reached)
+
+
+def keeper_state(cluster: Cluster) -> str:
+    """Says how the member that is kept for a rollback follows, after its name in a sentence."""
+    if cluster.member(cluster.upgrade.keeper) is None:
+        return "is unreachable"
+    if not health.is_leading(cluster.leader_member):
+        return "has no primary to follow"
+    behind = lag(cluster)
+    return f"is {show_bytes(behind)} behind" if behind else "follows"
 
 
 def progress(cluster: Cluster) -> str | None:

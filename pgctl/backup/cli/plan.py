@@ -1,7 +1,7 @@
 """Chooses the time, the member and the backup before the user is asked. A refusal says which times are possible."""
 
 import shlex
-from collections.abc import Iterable
+from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
 
@@ -56,7 +56,9 @@ def command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
     return f"`{shlex.join(words)}`"
 
 
-def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | None, to: datetime, *, only: bool) -> Member:
+def select_member(
+    cluster: Cluster, statuses: Collection[PeerStatus], name: str | None, to: datetime, *, only: bool
+) -> Member:
     """Chooses the member to restore on: the named one, else one that has that data already, else the one least needed.
 
     The leader is chosen only if it is the only member. Raises PgctlError.
@@ -77,7 +79,12 @@ def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | 
         raise PgctlError(
             "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/how-to/members.md."
         )
-    return min(able, key=lambda member: (member.name not in holds, cluster.sync.lists(member.name), member.name))
+    answering = {status.name for status in statuses if status.answered}  # a key outlives its member
+
+    def rank(member: Member) -> tuple[bool, bool, bool, str]:
+        return member.name not in holds, member.name not in answering, cluster.sync.lists(member.name), member.name
+
+    return min(able, key=rank)
 
 
 def alone(cluster: Cluster) -> bool:

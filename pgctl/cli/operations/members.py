@@ -8,12 +8,14 @@ from typing import Any, NamedTuple
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import api_answers, holdups
+from pgctl.model import picture as pictures
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.events import Event
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
+from pgctl.model.picture import Picture
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, Failure, PgctlError, StoreUnreachable
@@ -115,6 +117,11 @@ def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = No
     """Asks each member that has an API for its status, and returns the answers by name."""
     members = [member for member in cluster.members if member.api_url]
     return {status.name: status for status in ask_status(context, members, path)}
+
+
+def read_picture(context: CommandContext, cluster: Cluster) -> Picture:
+    """Asks the members, and returns the picture of the cluster with their answers."""
+    return pictures.draw(cluster, ask_cluster(context, cluster).values())
 
 
 def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:

@@ -124,7 +124,8 @@ def upgrade(
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
     way = Way.IN_PLACE if in_place else Way.LIVE
-    return _major(context, found, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
+    present = member_operations.read_picture(context, found).cluster
+    return _major(context, present, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
 
 
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
@@ -227,7 +228,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
 
 def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
     installed = minor.read_installed(context, cluster, login)
-    plan = minor.make_plan(cluster, installed)
+    plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
     for finding in host_checks.plugins(cluster.scope, installed.hosts):
         plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
     etcd_hosts, done = etcd.read(context, cluster), minor.is_done(installed)

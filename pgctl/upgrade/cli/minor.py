@@ -17,6 +17,7 @@ from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
+from pgctl.model.picture import Picture
 from pgctl.primitives.units import Instant, show_list, show_version
 from pgctl.rest.operations import Restart
 from pgctl.upgrade import outdated
@@ -58,16 +59,18 @@ class Plan(NamedTuple):
         return tuple(member.name for member in self.members)
 
 
-def make_plan(cluster: Cluster, installed: Installed) -> Plan:
+def make_plan(picture: Picture, installed: Installed) -> Plan:
+    cluster = picture.cluster
     changes = {*installed.servers, *agents.restartable(installed.agents)}
     waiting = [member for member in cluster.members if member.name in changes]
     ordered = tuple(sorted(waiting, key=lambda member: (member.name == cluster.leader_name, member.name)))
-    return Plan(ordered, (*_blockers(cluster, installed), *_only_synchronous(cluster, ordered)))
+    return Plan(ordered, (*_blockers(picture, installed), *_only_synchronous(cluster, ordered)))
 
 
-def _blockers(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
+def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
-    found = list(availability.problems(pictures.draw(cluster)))
+    cluster = picture.cluster
+    found = list(availability.problems(picture))
     if cluster.upgrade.keeper:
         found.append(
             f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
@@ -142,7 +145,7 @@ def run(context: CommandContext, cluster: Cluster, installed: Installed, login: 
     It plans again after each restart, because another command may restart servers, or the leader may change.
     """
     results: list[MemberResult] = []
-    while (plan := make_plan(cluster, installed)).members:
+    while (plan := make_plan(member_operations.read_picture(context, cluster), installed)).members:
         member = plan.members[0]
         if plan.blockers:
             result = MemberResult(member.name, RequestOutcome.SKIPPED, "; ".join(plan.blockers))
@@ -196,7 +199,7 @@ def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -
 
 
 def _await_all(context: CommandContext, scope: str, member: Member, former: str | None = None) -> str | None:
-    """Waits until the member's agent reports streaming and the DCS shows no problem. Returns None, or why it timed out.
+    """Waits until the member's agent reports streaming and no member has a problem. Returns None, or why it timed out.
 
     The answer must not come from an agent of the release `former`.
     """
@@ -205,7 +208,8 @@ def _await_all(context: CommandContext, scope: str, member: Member, former: str 
         cluster = context.read_cluster(scope)
         (status,) = member_operations.ask_status(context, [member])
         streams = member.tags.nostream or status.report.replication_state == "streaming"
-        problems = list(availability.problems(pictures.draw(cluster)))
+        problems = list(availability.problems(member_operations.read_picture(context, cluster)))
+        problems = problems or list(availability.problems(pictures.draw(cluster)))  # the leader's agent goes by the keys
         if former and outdated.agent(status).running in (former, ""):
             problems.append(f"its agent still runs pgctl {former}" if status.answered else "its agent has not come back")
         if streams and not problems:

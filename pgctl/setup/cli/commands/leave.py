@@ -19,6 +19,7 @@ from pgctl.model import health
 from pgctl.model.backup import READ_ONLY_MARK
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.picture import Source
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey
@@ -134,6 +135,9 @@ def _check(context: CommandContext, cluster: Cluster, name: str) -> None:
         raise RequestRefused("no host leaves in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_ALONE}")
+    leader = member_operations.read_picture(context, cluster).members[cluster.leader_member.name]
+    if leader.source is Source.NONE:  # its key outlives it, and this member may be the one to take over
+        raise RequestRefused(f"the leader {leader.name} does not answer", hint=f"`pgctl status` says more. {_ALONE}")
     if cluster.leader_name == name:
         try:
             switchover.rehearse(context, cluster, FailoverRequest(name, None), "switchover")

@@ -139,3 +139,8 @@ def test_the_wait_for_an_only_member_has_an_end():
         follow.wait_alone(told(deeds=[failed]), member("a"), "1", "`pgctl recover`")
     with pytest.raises(PgctlError, match="cut short"):
         follow.wait_alone(told(deeds=[done]), member("a"), "2", "`pgctl recover`")
+
+
+def test_a_member_that_does_not_answer_is_the_last_choice():
+    statuses = [PeerStatus("b", True, report=member_report.read({"state": "running"})), PeerStatus("c", False)]
+    assert plan.select_member(THREE, statuses, None, TO, only=True).name == "b"

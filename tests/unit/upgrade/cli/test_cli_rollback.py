@@ -26,7 +26,9 @@ AT = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def led_by(leader: str, plan: UpgradePlan = KEPT, *names: str) -> Cluster:
-    found = tuple(Member(MemberName(name), state="running", role="replica") for name in names or "abc")
+    found = tuple(
+        Member(MemberName(name), state="running", role="primary" if name == leader else "replica") for name in names or "abc"
+    )
     status = Status(Lsn(9 * MB), {f"{SLOTS}1": Lsn(7 * MB), f"{SLOTS}2": Lsn(8 * MB), "b": Lsn(0)})
     return Cluster("prod", leader=Leader(MemberName(leader), Revision(1)), members=found, upgrade=plan, status=status)
 
@@ -67,6 +69,8 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
     assert [member.name for member in target.select_members(cluster, role="replica")] == ["c"]
     (line,) = views.footer(cluster)
     assert "a keeps PostgreSQL 15, and is 2 MB behind: `pgctl upgrade --back` rolls back to it" in line
+    assert "and is unreachable" in views.rollback_state(led_by("b", KEPT, "b", "c"))
+    assert "behind" not in views.rollback_state(cluster._replace(leader=None)), "the slots are older than its last position"
 
 
 @pytest.mark.parametrize(

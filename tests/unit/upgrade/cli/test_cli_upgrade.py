@@ -16,7 +16,7 @@ from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.etcd_status import EtcdHost
 from pgctl.primitives.errors import Failure
 from pgctl.upgrade import operations
-from pgctl.upgrade.cli import checks, command, databases, major, major_run
+from pgctl.upgrade.cli import checks, command, databases, etcd, major, major_run
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
 from pgctl.upgrade.objects import Way
@@ -560,3 +560,19 @@ def test_only_a_standby_on_the_new_timeline_counts_as_back() -> None:
     assert list(major.describe(found.upgrade, found)) == ["a accepts writes with PostgreSQL 17.", "c streams from a."]
     under_way = state(leader, stale, step=Step.UPGRADING)
     assert "Writes wait" in next(major.describe(under_way.upgrade, under_way))
+
+
+def test_a_minor_upgrade_goes_by_the_answers_and_not_by_older_keys(prod: FakeCluster) -> None:
+    installed(prod, "b")
+    current = prod.get("members/c")
+    positions = dict.fromkeys(("xlog_location", "receive_lsn", "replay_lsn"), OPTIME - 2_000_000)
+    prod.put("members/c", current | positions | {"state": "starting"})
+    assert prod.run("upgrade", "--check").exit_code == 0
+    prod.member("c", state="stopped")
+    prod.put("members/c", current)
+    assert "c is stopped" in prod.run("upgrade", "--force").stderr and not restarts(prod)
+
+
+def test_no_restart_is_announced_for_an_etcd_of_which_nothing_is_known() -> None:
+    hosts = {"b": EtcdHost(problem="b: no answer")}
+    assert (etcd.steps(hosts), etcd.blockers(hosts)) == ((), ("b: no answer",))
