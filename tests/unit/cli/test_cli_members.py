@@ -119,7 +119,7 @@ def test_restart_says_whom_it_waits_for(prod: FakeCluster, while_waiting) -> Non
     prod.member("c", state="restarting")
     while_waiting(lambda: prod.member("c"))
     lines = prod.run("restart", "b", "--force").stdout.splitlines()
-    assert lines == ["c: waiting for the end of a restart that someone else has requested", "The server on b was restarted."]
+    assert lines == ["c: waiting for the end of its restart", "The server on b was restarted."]
 
 
 def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: FakeCluster, while_waiting) -> None:

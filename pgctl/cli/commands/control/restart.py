@@ -378,7 +378,7 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
         if left <= 0 or not in_transition:
             return cluster, restarts.left_down(cluster, others) or next(iter(in_transition), None)
         for name in in_transition:
-            context.print_progress(name, "waiting for the end of a restart that someone else has requested")
+            context.print_progress(name, "waiting for the end of its restart")
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))
 
 
