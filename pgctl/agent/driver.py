@@ -244,7 +244,8 @@ class Driver:
                 return self._read_cluster()
             case ReadServer():
                 state = self._read_server()
-                return replace(state, probe=services.prober.attend(state, self.settings, services.jobs.running))
+                probe = services.prober.attend(state, self.settings, services.jobs.running)
+                return replace(state, probe=probe, read_at=self._server_read_at)
             case ReadJobOwnership():
                 return services.jobs.owns
             case ReadLeaseDeadline():

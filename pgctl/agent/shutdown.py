@@ -21,9 +21,11 @@ from pgctl.agent.services import Services
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.dcs.store import Rejected
 from pgctl.ha.reporting import callbacks, member_key, own_events
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
+from pgctl.model.events import AT_AGENT_EXIT
 from pgctl.model.server import ServerState
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.errors import PgctlError
@@ -63,6 +65,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
         leadership.disarm(services)
         return
     show_progress()
+    interrupted = services.jobs.running is not None
     services.jobs.cancel("the agent ends")
     wait_for_job(_JOB_WITHIN)
     last_job = services.jobs.latest()
@@ -76,7 +79,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     try:
         _hand_back(services, stopped)
         services.fence.disarm()
-        _publish(services, driver, stopped, last_job)
+        _publish(services, driver, stopped, last_job, interrupted=interrupted)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
 
@@ -115,7 +118,9 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
     patience = driver.settings.primary_stop_timeout or _STOP_WITHIN
     if services.server.probe(_BUDGET).running:
         services.jobs.forget(services.jobs.latest())
-        stop = Stop(rule="shutdown", mode=StopMode.FAST, checkpoint=True, checkpoint_timeout=patience / 2, timeout=patience)
+        stop = Stop(
+            rule=AT_AGENT_EXIT, mode=StopMode.FAST, checkpoint=True, checkpoint_timeout=patience / 2, timeout=patience
+        )
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
         wait_for_job(1.5 * patience + 20.0)
     server = services.server.probe(_BUDGET)
@@ -153,12 +158,16 @@ def _hand_back(services: Services, stopped: ServerState) -> None:
     )
 
 
-def _publish(services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None) -> None:
-    """Writes the member key, with the event of a job whose end no cycle has seen. That of a handover gives its downtime."""
-    last = services.published_state.read().view
-    view = as_last_read(last) or with_reading(last, services.store.read(budget=_BUDGET))
-    if view.running is not None:
-        now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
-        view = replace(view, memory=view.memory.put(own_events.observe(now)))
-    view = replace(view, server=stopped, job=None)
+def _publish(
+    services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None, *, interrupted: bool
+) -> None:
+    """Writes the member key, with the events that no cycle has seen. That of a handover gives its downtime."""
+    published = services.published_state.read()
+    view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_BUDGET))
+    memory = view.memory if published.decision is None else view.memory.put(published.decision.memory.of(OwnEvents))
+    view = replace(view, server=stopped, job=None, memory=memory)
+    now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
+    latest_job = services.jobs.latest()
+    last_stop = latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None
+    view = replace(view, memory=memory.put(own_events.at_exit(now, last_stop, interrupted=interrupted)))
     services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_BUDGET)

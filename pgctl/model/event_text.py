@@ -27,14 +27,19 @@ class Wording(NamedTuple):
     """What did not work. The error follows it."""
     by_rule: Mapping[str, str] = MappingProxyType({})
     """The ids of rules, separated by blanks → a sentence that also says why they act."""
+    noticed: str = ""
+    """The sentence for an event of which only the result was seen."""
 
 
 def _stop(server: str) -> Wording:
     stopped = f"{server} on {{member}} was stopped"
     sentences = (f"{stopped} because {{stop_reason}}.", f"{stopped}. Reason: {{why}}.", f"{stopped}.")
-    return Wording(sentences, f"{server} on {{member}} could not be stopped")
+    noticed = "{member} noticed that its server had been shut down."
+    return Wording(sentences, f"{server} on {{member}} could not be stopped", noticed=noticed)
 
 
+_FOUND_FENCED = "{member} noticed that its server was down. Its lease had run out, so the fence had probably stopped it."
+_FOUND_PROMOTED = "{target} noticed that it had become the primary{timeline}. It is not known when and why."
 _TAKEN_BACK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
 
 WORDINGS: Mapping[str, Wording] = {
@@ -52,11 +57,13 @@ WORDINGS: Mapping[str, Wording] = {
             "{target} was promoted to primary{timeline}.",
         ),
         "{target} could not be promoted in a failover",
+        noticed=_FOUND_PROMOTED,
     ),
     "promotion": Wording(
         ("{target} was promoted to primary{timeline}.",),
         "{target} could not be promoted",
         {"race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."},
+        _FOUND_PROMOTED,
     ),
     "lead": Wording(
         ("{target} became the leader in place of {source}{timeline}.", "{target} became the leader{timeline}."),
@@ -65,7 +72,7 @@ WORDINGS: Mapping[str, Wording] = {
             "backup.10": "{target} became the leader, in order to recover the backup that was restored there.",
         },
     ),
-    "demotion": _stop("The primary"),
+    "demotion": _stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
     "unfulfilled": Wording(
         (
             "The request to make {target} the leader was not carried out, because {why}.",
@@ -93,7 +100,7 @@ WORDINGS: Mapping[str, Wording] = {
     ),
     "stop": _stop("The server"),
     "restart": Wording(
-        ("The server on {member} was restarted.",),
+        ("The server on {member} was {restarted}.",),
         "The server on {member} could not be restarted",
         {
             "follow.70 standby_lead.80": "The server on {member} was restarted, because it could not replay more WAL "
@@ -184,15 +191,17 @@ def _what_happened(journal: Journal, event: Event) -> str:
         attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(fields)
         return f"{attempt}: {error.removesuffix('.')}. {hint}".rstrip()
     of_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
-    usable = (sentence for sentence in (*of_rule, *wording.done) if _has_fields(sentence, fields))
+    done = (wording.noticed,) if event.noticed and wording.noticed else wording.done
+    usable = (sentence for sentence in (*of_rule, *done) if _has_fields(sentence, fields))
     return next(usable).format_map(fields)
 
 
 def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
     """Returns the values that a sentence may name. None means unknown, and rules the sentence out."""
     target = event.target or event.member or "a member"
-    previous = leader_change.previous_event(journal, event.member, event) if event.crashed else None
-    stopped_by_agent = previous is not None and previous.what in STOPS
+    starts = event.crashed or event.what == "restart"
+    previous = leader_change.previous_event(journal, event.member, event) if starts else None
+    was_stopped = previous is not None and previous.what in STOPS and not previous.failed
     return {
         "member": event.member or target,
         "source": event.source if event.source not in ("", target) else None,
@@ -207,7 +216,8 @@ def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
         else event.ended_by or None,
         "stop_reason": leader_change.stop_reason(event),
         "cause": _failover_cause(journal, event),
-        "outage": "crashed" if event.crashed and not stopped_by_agent else "was down",
+        "outage": "crashed" if event.crashed and not was_stopped else "was down",
+        "restarted": "started again" if was_stopped else "restarted",
     }
 
 
@@ -224,7 +234,7 @@ def _ended_request(event: Event) -> str:
 
 def _failover_cause(journal: Journal, event: Event) -> str | None:
     """Returns what led to an automatic failover, as the beginning of a sentence."""
-    if event.what != "failover" or event.by:
+    if event.what != "failover" or event.by or event.request:
         return None
     cause = leader_change.cause(journal, event)
     begins_with_name = bool(event.source) and cause.startswith(event.source)
@@ -240,7 +250,10 @@ def _requester(event: Event) -> str | None:
         return f"It had been made by {event.by}."
     if event.by == events.BY_AGENT_EXIT:
         return "The leader's agent requested this because it was shutting down."
-    return f"Requested by {event.by}." if event.by else None
+    if event.by:
+        return f"Requested by {event.by}."
+    has_author = event.what in ("settings", "pause", "resume") or (event.request and event.what in events.LEADER_CHANGES)
+    return "It is not known who requested this." if has_author else None
 
 
 def _downtime(event: Event) -> str | None:
@@ -262,6 +275,9 @@ def _span(refused: Refused) -> str:
 def _loss(event: Event) -> str | None:
     """Returns what was lost. A failover always says so, and any other event only if WAL was given up."""
     lost = event.lost
+    if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
+        # They need not be the cluster's commits. If they were, the event of the failover says so.
+        return f"That gave up {lost} that the leader does not have."
     if lost is None and (event.what != "failover" or event.failed or event.restored_to):
         return None
     if lost is None and event.synchronous:

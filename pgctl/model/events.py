@@ -9,6 +9,7 @@ Patroni ignores the key. The event history is limited in events and in bytes, be
 """
 
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from functools import lru_cache
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -32,6 +33,10 @@ MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
 
 BY_AGENT_EXIT = "the end of its agent"
 """The stored value of `by` for the switchover that a leader's agent requests when it shuts down."""
+AT_AGENT_EXIT = "shutdown"
+"""The stored value of `rule` for the stop of a server whose agent shuts down."""
+AFTER_LEASE = "fence"
+"""The same for a primary that its agent found stopped when the lease had run out."""
 
 
 class Refused(NamedTuple):
@@ -90,11 +95,17 @@ class Event(NamedTuple):
     crashed: bool = False
     """Of a start: the server had not been shut down cleanly."""
     request: str = ""
-    """Of a request that was not carried out: the kind of event that it asked for."""
+    """The kind of event that was asked for, by a request that was not carried out or by one for another leader."""
     scheduled_at: str = ""
     """When that request would have been due, if it was scheduled."""
     ended_by: str = ""
     """Who cancelled or replaced that request."""
+    waited: Refused | None = None
+    """The part of `refused` that came after `at`: commits waited for synchronous standbys to connect."""
+    noticed: bool = False
+    """No agent did this, or remembers it. `at` is when one found the result."""
+    standby_cluster: bool = False
+    """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
 
 
 class Reported(NamedTuple):
@@ -114,6 +125,11 @@ class Journal(NamedTuple):
     events: tuple[Event, ...] = ()
     reported: Reported = Reported()
     known: bool = False
+
+
+def stamp(wall: float) -> str:
+    """Returns seconds since 1970 as the time of an event: UTC, ISO 8601, milliseconds."""
+    return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
 def refusal(journal: Journal, member: str) -> Event | None:
@@ -167,9 +183,11 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
     timeline, refused = json_values.timeline(document.get("timeline")), _refused(document.get("refused_s"))
     event = Event(at, what, timeline=timeline, refused=refused, lost=_lost(document))._replace(**words)
-    return event._replace(synchronous=document.get("synchronous") is True, crashed=document.get("crashed") is True)
+    flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
+    return event._replace(waited=_refused(document.get("waited_s")), **flags)
 
 
+_FLAGS = ("synchronous", "crashed", "noticed", "standby_cluster")
 _SAME = (
     "member",
     "rule",
@@ -193,13 +211,10 @@ def to_mapping(event: Event) -> dict[str, object]:
     written |= {key: getattr(event, name) for name, key in _WORDS.items() if getattr(event, name)}
     if event.timeline is not None:
         written["timeline"] = event.timeline
-    if event.refused is not None:
-        least, most = event.refused
-        written["refused_s"] = least if least == most else [least, most]
-    if event.synchronous:
-        written["synchronous"] = True
-    if event.crashed:
-        written["crashed"] = True
+    for key, span in (("refused_s", event.refused), ("waited_s", event.waited)):
+        if span is not None:
+            written[key] = span.least if span.least == span.most else list(span)
+    written |= {name: True for name in _FLAGS if getattr(event, name)}
     if event.lost is not None:
         written["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:

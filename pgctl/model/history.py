@@ -41,6 +41,18 @@ class History(NamedTuple):
         real = (line for before, line in pairs if before is None or line.lsn != before.lsn)
         return TimelineHistory(self.timeline, tuple(Switch(line.timeline, line.lsn, line.reason) for line in real))
 
+    @property
+    def promotions(self) -> tuple[tuple[HistoryLine, int], ...]:
+        """Each timeline that really ended, with the number of the one that followed. Skipped numbers are left out."""
+        real: list[tuple[HistoryLine, int]] = []
+        for line in self.lines:
+            if line.reason == SKIPPED_REASON and real:
+                ended, _ = real.pop()
+                real.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
+            else:
+                real.append((line, line.timeline + 1))
+        return tuple(real)
+
 
 class TimelineClaim(NamedTuple):
     """The highest timeline that a member was about to open. `/history` shows whether it did.

@@ -2,12 +2,24 @@
 
 from datetime import UTC, datetime
 
-from pgctl.model.events import BY_AGENT_EXIT, ENDED_REQUESTS, LEADER_CHANGES, STOPS, Event, Journal, Refused
+from pgctl.model.events import (
+    AFTER_LEASE,
+    AT_AGENT_EXIT,
+    BY_AGENT_EXIT,
+    ENDED_REQUESTS,
+    LEADER_CHANGES,
+    STOPS,
+    Event,
+    Journal,
+    Refused,
+)
 from pgctl.model.values.json_values import timestamp
 from pgctl.primitives.units import show_bytes, show_duration
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 UNKNOWN = "unknown"
+DRIFT = 2.0
+"""Seconds by which two hosts' clocks may differ before their times are not compared any more."""
 _NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent"}
 
 _STOP_REASONS = {
@@ -16,7 +28,9 @@ _STOP_REASONS = {
     "lead.05": "the cluster at the other site was promoted",
     "job.52": "a switchover to the cluster at the other site was requested",
     "lead.07 race.13": "its agent could not acquire the leader lock",
-    "lead.20 cut.20": "its agent could not renew the leader lock in time",
+    "lead.20": "its agent could not renew the leader lock in the DCS in time",
+    "cut.20": "its agent could not reach the DCS to renew the leader lock",
+    AT_AGENT_EXIT: "its agent was shutting down",
     "lead.15": "the required watchdog could not be used ({why})",
     "lead.25 lead.27 follow.16": "it no longer served clients ({why})",
     "lead.28 job.24": "it had crashed, and a failover was quicker than its recovery",
@@ -50,6 +64,36 @@ def stop_reason(stop: Event) -> str | None:
     return reason.format(why=stop.why) if reason else None
 
 
+def probably_lost(member: str) -> str:
+    """Returns the cause of a failover whose former leader fell silent without closing its connections."""
+    return f"{member} stopped reporting (its host was probably lost)"
+
+
+def _own_account(journal: Journal, failover: Event) -> str | None:
+    """Returns how the former leader says that its time as the primary ended. What it did after that is no cause."""
+    former = failover.source
+    promoted_at = time_of(failover)
+    own = sorted((each for each in journal.events if each.member == former and not each.failed), key=time_of)
+    longest = failover.refused.most if failover.refused else None
+    stop = None
+    for each in own:
+        before = (promoted_at - time_of(each)).total_seconds()
+        leads_again = each.what in LEADER_CHANGES or each.refused is not None
+        if leads_again and before < 0:
+            break
+        if leads_again:
+            stop = None
+        elif stop is None and each.what in STOPS and (before >= 0 or each.rule == AFTER_LEASE):
+            commits_followed = longest is not None and before > longest + DRIFT
+            stop = None if commits_followed else each
+    if stop is None:
+        return None
+    if stop.rule == AFTER_LEASE:
+        return f"{former}'s agent did not renew its lease in the DCS in time"
+    reason = stop_reason(stop) or stop.why
+    return f"the server on {former} was stopped" + (f" because {reason}" if reason else "")
+
+
 def cause(journal: Journal, event: Event) -> str:
     """Returns who requested the change, or else what led to a failover. The text is empty if neither is known.
 
@@ -62,13 +106,13 @@ def cause(journal: Journal, event: Event) -> str:
         return "the leader's agent was shutting down"
     if event.by:
         return f"requested by {event.by}"
-    if event.what != "failover":
+    if event.request:
+        return "on request"
+    if event.what != "failover" or event.noticed:
         return event.why if event.what == "upgrade" else ""
-    last = previous_event(journal, event.source, event)
-    if last is not None and last.what in STOPS:
-        reason = stop_reason(last) or last.why
-        return f"the server on {event.source} was stopped" + (f" because {reason}" if reason else "")
-    return event.cause or f"{event.source or 'the leader'} was lost"
+    stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
+    seen = probably_lost(event.source) if stated_as_fact else event.cause
+    return _own_account(journal, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
 
 
 def downtime(refused: Refused | None) -> str:
@@ -90,7 +134,7 @@ def loss(event: Event) -> str:
     """
     lost = event.lost
     if lost is None:
-        if event.what == "switchover":
+        if event.what == "switchover" or event.standby_cluster:
             return "nothing"
         return "nothing (all acknowledged commits kept)" if event.synchronous else UNKNOWN
     if not lost.size:

@@ -302,6 +302,8 @@ class ServerState:
     """The last segment of a hole in the archive that this primary cannot fill, until a base backup begins after it."""
     last_backup: LastBackup | None = None
     """None: no archive of base backups is configured, or it was not asked yet."""
+    read_at: float | None = field(default=None, compare=False)
+    """When the agent had this state, by its monotonic clock. A slow DCS makes that much later than the cycle's beginning."""
     restored_to: str = ""
     """The data is recovered to this recovery target (ISO 8601), and no further."""
     to_recover: RestoredBackup | None = None

@@ -129,7 +129,11 @@ def true_downtime(
     It answers for its own part only: not for an outage that another event shares, or that ended at another time because of a
     fault on its member, such as a frozen agent or a hanging disk.
     """
-    reports = [(at, event, event.refused) for at, event in events if event.refused is not None]
+    reports = [
+        (at + (event.waited.least if event.waited else 0), event, event.refused)
+        for at, event in events
+        if event.refused is not None
+    ]
     for at, event, (least, most) in reports:
         near = (each for each in outages if each.begin < at and at - max(least, CLOSE) < each.end)
         if (outage := max(near, key=lambda each: each.end - each.begin, default=None)) is None:

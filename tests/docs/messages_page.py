@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.cli.output.messages import wrap_line
-from pgctl.model import event_text
+from pgctl.model import event_text, leader_change
 from pgctl.model.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
 from pgctl.verdict import checks
 from pgctl.verdict.finding import Finding
@@ -41,19 +41,20 @@ EVENTS = (
     event("recorded", target="db1", timeline=3),
     new_leader("switchover", refused=_PAUSE, by=_ALICE),
     new_leader("switchover", refused=_PAUSE, by=BY_AGENT_EXIT),
-    new_leader("failover", cause="db1's host was lost", refused=Refused(7.8, 8.0), synchronous=True),
-    new_leader("failover", cause="db1's server has crashed", refused=Refused(15, None)),
+    new_leader("failover", cause=leader_change.probably_lost("db1"), refused=Refused(7.8, 8.0), synchronous=True),
+    new_leader("failover", cause="db1's server had crashed", refused=Refused(15, None)),
     new_leader("failover", refused=Refused(8.2, 9.1), lost=LostWal(17802, 3)),
     new_leader("failover", refused=Refused(40, 41), lost=LostWal(120, 0), by=_ALICE),
     new_leader("failover", refused=_PAUSE, restored_to=_TARGET, by=_ALICE),
     event("promotion", target="db1", timeline=4, refused=Refused(12, 13)),
     new_leader("promotion", rule="race.35", refused=Refused(12, 13)),
+    new_leader("promotion", noticed=True),
     new_leader("lead"),
     event("lead", target="db1", rule="lead.10"),
     event("lead", target="db1", rule="backup.10"),
     event("demotion", rule="lead.70", poolers="192.0.2.1:6432 paused", by=_ALICE),
     event("demotion", rule="lead.70", disconnected="the logical consumer of the slot feed"),
-    *stops("demotion", "lead.20", "lead.07", "lead.15", "lead.25", "follow.10", "alien.05", "race.15", "race.17"),
+    *stops("demotion", "lead.20", "cut.20", "lead.07", "lead.15", "lead.25", "follow.10", "alien.05", "race.15", "race.17"),
     *stops("demotion", "lead.55", "upgrade.07", "lead.05", "job.52"),
     event(
         "cancelled",
@@ -84,7 +85,9 @@ EVENTS = (
     event("start", rule="lame.90", crashed=True, refused=Refused(0.4, 0.7)),
     *(event("start", "db3", rule=rule) for rule in ("cut.16", "down.70", "down.55", "down.67", "cut.50", "restored.70")),
     event("start", "db3", failed="the port 5432 is in use  hint: Stop the program that uses it."),
-    *stops("stop", "lead.28", "lead.30", "follow.15", "lame.03"),
+    *stops("stop", "lead.28", "lead.30", "follow.15", "lame.03", "shutdown"),
+    event("demotion", rule="fence", noticed=True),
+    event("stop", noticed=True),
     event("restart", refused=_PAUSE, by=_ALICE),
     event("restart", "db3", rule="follow.70"),
     event("clone", "db3", source="db1"),

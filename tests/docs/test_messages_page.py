@@ -26,7 +26,7 @@ def test_every_sentence_for_a_rule_has_an_example() -> None:
         for rules in wording.by_rule:
             assert any((what, rule) in shown for rule in rules.split()), f"add a {what} by {rules} to messages_page.EVENTS"
     reasons = leader_change.STOP_REASONS
-    assert {reasons[rule] for what, rule in shown if what in events.STOPS} == set(reasons.values())
+    assert {reasons[each.rule] for each in EVENTS if each.what in events.STOPS and not each.noticed} == set(reasons.values())
 
 
 @pytest.mark.parametrize("check", messages_page.check_ids())

@@ -159,6 +159,7 @@ def test_an_orderly_end_of_the_leader_hands_over(cluster: Cluster) -> None:
     assert writer.lost() == ()
     events = cluster.pgctl("history", "--events").stdout
     assert re.search(rf"switchover +The primary moved from {leader} .*because it was shutting down", events), events
+    assert "could not be stopped" not in events
 
 
 def test_a_diverged_primary_rejoins_by_rewind(cluster: Cluster) -> None:

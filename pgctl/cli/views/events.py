@@ -8,7 +8,7 @@ from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model import event_text, events, leader_change
 from pgctl.model.events import Event, Journal
-from pgctl.model.history import HistoryLine
+from pgctl.model.history import History
 from pgctl.model.leader_change import time_of
 from pgctl.primitives.units import show_moment
 
@@ -51,25 +51,33 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
     return CommandOutput(tuple(lines), table, [event_text.document(journal, event) for event in selected])
 
 
-def beginnings(lines: Sequence[HistoryLine], journal: Journal) -> list[Event]:
-    """Returns for each line the event that began the next timeline, or else what the line itself says."""
-    promotions = (event for event in journal.events if event.what in leader_change.INTERRUPTS_WRITES and not event.failed)
-    known = {event.timeline: event for event in promotions}
-    return [
-        known.get(line.timeline + 1) or Event(line.timestamp, "promotion", target=line.leader, timeline=line.timeline + 1)
-        for line in lines
-    ]
+def leader_changes(history: History, journal: Journal) -> list[Event]:
+    """Returns each change of leader, the oldest first: its event, or else what `/history` says of it."""
+    changes: list[Event] = []
+    for event in sorted(journal.events, key=time_of):
+        if event.standby_cluster and event.source not in ("", event.target):
+            changes.append(event._replace(what=event.request or "failover"))
+        elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
+            changes.append(event)
+    told = {event.timeline for event in changes if not event.standby_cluster}
+    for line, timeline in history.promotions:
+        place = next((place for place, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
+        # A recovery opens a timeline of its own, which has no leader and ends with the promotion.
+        is_of_recovery = not line.leader and place < len(changes) and bool(changes[place].restored_to)
+        if timeline not in told and not is_of_recovery:
+            changes.insert(place, Event(line.timestamp, "promotion", target=line.leader, timeline=timeline))
+    return changes
 
 
-def timelines(lines: Sequence[HistoryLine], journal: Journal) -> CommandOutput:
-    """Returns how each timeline began, as far as the event history still knows."""
+def summary(changes: Sequence[Event], journal: Journal) -> CommandOutput:
+    """Returns a row for each change of leader, with its cause and what it cost."""
     for_people: list[tuple[str, ...]] = []
     for_tsv: list[tuple[str, ...]] = []
     documents = []
-    for event in beginnings(lines, journal):
+    for event in changes:
         cause = leader_change.cause(journal, event)
         story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
-        downtime = leader_change.downtime(event.refused)
+        downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
         lost = leader_change.loss(event)
         began = _fit(event_text.show_time(event), len("00:00:00 UTC"), below=_ROOM_FOR_TIME)
         for_people.append((str(event.timeline), began, story, downtime, _fit(lost, _NARROW_LOSS, below=_ROOM_FOR_LOSS)))

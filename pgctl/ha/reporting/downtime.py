@@ -87,13 +87,23 @@ def until(view: View, end: Instant) -> Refused | None:
     return Refused(least, max(least, round(end - accepted_at, 3)))
 
 
-def lacks_standbys(view: View) -> bool:
-    """Returns whether the primary here runs, and its commits wait for synchronous standbys that have not connected."""
+def seen_at(view: View) -> Instant:
+    """Returns the time by which the server was in the state that the view has."""
+    return Instant(max(view.now, view.server.read_at or view.now))
+
+
+def needs_standbys(view: View) -> bool:
+    """Returns whether the primary here runs, and its commits need synchronous standbys."""
     server = view.server
     if server.phase is not Phase.PRIMARY or not server.queried or not sync.waits_for_standby(server.synchronous_commit):
         return False
-    confirming = sum(sender.sync_state in ("sync", "quorum") for sender in server.senders)
-    return confirming < sync.standbys_needed(server.sync_names)
+    return sync.standbys_needed(server.sync_names) > 0
+
+
+def lacks_standbys(view: View) -> bool:
+    """Returns whether commits here wait for synchronous standbys that have not connected."""
+    confirming = sum(sender.sync_state in ("sync", "quorum") for sender in view.server.senders)
+    return needs_standbys(view) and confirming < sync.standbys_needed(view.server.sync_names)
 
 
 def extended(refused: Refused, waited: Refused) -> Refused:
@@ -116,7 +126,7 @@ def _so_far(view: View) -> Outage:
         return Outage(cut_off, cut_off)
     known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
     promoting = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
+    since = last.refused_since or cut_off or promoting or (seen_at(view) if known_down else None)
     if since is None or view.another_leads:
         return last
     accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last, since)
@@ -140,7 +150,7 @@ def _last_accepted(view: View, last: Outage, refused_since: Instant) -> Instant 
 
 
 def _instant(view: View, wall: float) -> Instant:
-    return Instant(view.now - max(0.0, view.wall - wall))
+    return Instant(min(seen_at(view), view.now + (wall - view.wall)))
 
 
 def _others_may_accept_writes(view: View) -> bool:

@@ -11,20 +11,20 @@ from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
 from pgctl.ha.derived import derived
-from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting import downtime, own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import events
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import LEADER_CHANGES, STOPS, Event, Journal, Refused, Reported
+from pgctl.model.events import LEADER_CHANGES, STOPS, Event, Journal, LostWal, Refused, Reported
+from pgctl.model.leader_change import DRIFT
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.model.values.json_values import timestamp
 
-_DRIFT = 2.0
-"""Seconds by which two hosts' clocks may differ before their times are not compared any more."""
+_REPLACE_DATA = frozenset({"rewind", "reinitialize", "recover", "clone"})
 _UNHEARD = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
@@ -55,7 +55,9 @@ def completed(view: View, cluster: Cluster, settings: str) -> Journal:
     news = [*_leadership(view, cluster), *_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
     news += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
-    known = _settle(tuple(sorted((*before.events, *news), key=lambda event: event.at)))
+    known = tuple(sorted((*_with_waits(view, before.events), *news), key=lambda event: event.at))
+    if known != before.events:
+        known = _settle(known)
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
     seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members)
@@ -124,7 +126,8 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
         counted = f"as PostgreSQL {cluster.upgrade.to} continues from there"
         return [*missed, Event(own_events.stamp(view), "timeline", view.me, timeline=timeline, why=counted)]
     what = "lead" if seen.timeline == timeline or standby_leader else "promotion" if seen.leader == view.me else "failover"
-    return [*missed, Event(own_events.stamp(view), what, view.me, seen.leader, view.me, timeline)]
+    event = Event(own_events.stamp(view, downtime.seen_at(view)), what, view.me, seen.leader, view.me, timeline)
+    return [*missed, event._replace(noticed=True, standby_cluster=standby_leader)]
 
 
 def _until_open(view: View, event: Event) -> Event:
@@ -177,36 +180,66 @@ def _member_events(view: View, cluster: Cluster) -> list[Event]:
     return found
 
 
+def _with_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
+    """Completes an own promotion that was recorded while its commits still waited for standbys."""
+    own = {(each.member, each.at, each.what): each for each in view.recall(OwnEvents).recent_events}
+    for event in known:
+        latest = own.get((event.member, event.at, event.what), event) if event.waited else event
+        yield event if latest.waited == event.waited else latest
+
+
 def _settle(known: tuple[Event, ...]) -> tuple[Event, ...]:
-    """Adds to the last change of leader what its former leader has said since: when it stopped, and what was lost."""
-    at = next((place for place in reversed(range(len(known))) if known[place].what in LEADER_CHANGES), None)
-    if at is None:
-        return known
-    event, lost = known[at], known[at].lost
-    if lost is None or lost.commits is None:
-        counted = (each.lost for each in known[at:] if each.member == event.source and each.lost is not None)
-        lost = next((each for each in counted if each.commits is not None), lost)
-    return (*known[:at], event._replace(refused=_with_stop(event, known), lost=lost), *known[at + 1 :])
+    """Adds to each promotion or start what the former primary has said: when it stopped, and what was lost."""
+    return tuple(
+        event._replace(refused=_with_stop(event, known[:place]), lost=_with_count(event, known[place + 1 :]))
+        if (event.what in LEADER_CHANGES or event.refused is not None) and not event.failed
+        else event
+        for place, event in enumerate(known)
+    )
 
 
-def _with_stop(event: Event, known: tuple[Event, ...]) -> Refused | None:
+def _with_count(event: Event, later: tuple[Event, ...]) -> LostWal | None:
+    """Returns what a change of primary has lost, once the former leader has counted that.
+
+    Only the data that it had as the primary count. They are gone once it has replaced them, or has reached the new timeline.
+    """
+    may_have_lost = event.what == "failover" or event.lost is not None
+    if not may_have_lost or (event.lost is not None and event.lost.commits is not None):
+        return event.lost
+    for each in later:
+        if each.member != event.source:
+            continue
+        if each.lost is not None and each.lost.commits is not None and each.what in _REPLACE_DATA:
+            return each.lost
+        has_followed = (each.timeline or 0) >= (event.timeline or 1)
+        if has_followed or (each.what in _REPLACE_DATA and not each.failed):
+            break
+    return event.lost
+
+
+def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
     """The write downtime, once the former leader has said when it stopped.
 
     It is exact if that one handed over. Otherwise its server may have committed nothing for long before it was stopped.
     """
     refused = event.refused
-    before = (each for each in reversed(known) if each.member == event.source and each.at <= event.at and each is not event)
-    stop = next((each for each in before if each.what in STOPS or each.refused is not None), None)
-    if refused is None or refused.least == refused.most or stop is None or stop.what not in STOPS:
+    if refused is None or refused.least == refused.most or event.crashed:
         return refused
-    spent, most = _between(stop.at, event.at), refused.least + _UNHEARD if refused.most is None else refused.most
-    if spent is None or not refused.least - _DRIFT <= spent <= most + _DRIFT:
+    own = (each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None)
+    stop = next((each for each in own if (each.what in STOPS and not each.failed) or each.refused is not None), None)
+    closed_for = _between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
+    if stop is None or closed_for is None:
         return refused
-    if event.what == "upgrade" or (stop.what == "demotion" and (event.what == "switchover" or stop.by)):
-        return Refused(spent, spent)
+    since_stop = downtime.extended(Refused(closed_for, closed_for), event.waited or Refused(0.0, 0.0))
+    most = refused.least + _UNHEARD if refused.most is None else refused.most
+    if not refused.least - DRIFT <= since_stop.least <= most + DRIFT:
+        return refused
+    handed_over = stop.what == "demotion" and not stop.noticed and (event.what == "switchover" or stop.by)
+    if event.what == "upgrade" or handed_over:
+        return since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host
-    return refused._replace(least=max(refused.least, min(spent, most)))
+    return refused._replace(least=max(refused.least, min(since_stop.least, most)))
 
 
 def _between(first: str, second: str) -> float | None:

@@ -14,12 +14,14 @@ waits for no renewal.
 
 from typing import NamedTuple
 
+from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
-from pgctl.ha.types.view import View
-from pgctl.model import states
+from pgctl.ha.types.view import View, was_read
+from pgctl.model import leader_change, states
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import Refused
+from pgctl.model.events import BY_AGENT_EXIT, Refused
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import State
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant
@@ -36,6 +38,10 @@ class LeaderLoss(NamedTuple):
     synchronous: bool = False
     """This member has every commit that the leader acknowledged."""
     requested: bool = False
+    switchover: FailoverRequest | None = None
+    """The switchover that was due when the leader lock became free. It may be withdrawn before the promotion."""
+    failed: bool = False
+    """It did not hand over, so what follows is a failover even if a switchover was requested."""
     noticed_at: Instant | None = None
     """When the leader lock was first seen free."""
     stream_ended_at: Instant | None = None
@@ -59,7 +65,8 @@ def observe(view: View) -> LeaderLoss:
         streams = view.server.replication_state == "streaming"
         found = found._replace(stream_ended_at=None if streams else view.began(found.stream_ended_at))
     if view.another_leads:
-        return found._replace(leader=cluster.leader_name or "", noticed_at=None, synchronous=False, silent_since=None)
+        watching = LeaderLoss(cluster.leader_name or "", stream_ended_at=found.stream_ended_at)
+        return watching._replace(commit=found.commit, arrived_at=found.arrived_at)
     if cluster.leader is None:
         found = _without_leader(view, cluster, found)
     return found._replace(silent_since=_silent_since(view, found, commits))
@@ -76,7 +83,9 @@ def narrowed(view: View, refused: Refused | None, end: Instant) -> Refused | Non
 
 def _without_leader(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLoss:
     if found.noticed_at is None:
-        found = found._replace(noticed_at=view.now, cause=_cause(view, cluster, found))
+        request = cluster.failover_request if was_read(view) and failover_requests.due(view) else None
+        found = found._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
+        found = found._replace(cause=_cause(view, cluster, found), failed=_has_failed(view, cluster, found))
     sync, requested = cluster.sync, cluster.failover_request is not None
     listed = cluster.synchronous and sync.leads(found.leader) and sync.is_standby(view.me)
     # Patroni reports neither events nor who lowers synchronous_commit.
@@ -86,12 +95,29 @@ def _without_leader(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLo
 
 
 def _cause(view: View, cluster: Cluster, found: LeaderLoss) -> str:
-    """A server that ends closes its connections. One that stays open while the lease ends is to a host that is gone."""
-    former, own = cluster.member(found.leader), cluster.member(view.me)
-    if former is not None:
-        return "" if former.state == State.RUNNING else f"{former.name}'s server {states.predicate(former.state)}"
-    direct = own is not None and not own.tags.replicatefrom
-    return f"{found.leader}'s host was lost" if found.leader and direct and found.stream_ended_at is None else ""
+    """Returns what this member saw happen to the former leader.
+
+    A server that ends closes its connections, so one that is still open suggests a lost host. That is only a guess: the
+    server may have been started again between two cycles.
+    """
+    if not found.leader:
+        return ""
+    if found.leader in host_loss.suspected(view):
+        return f"{found.leader}'s host stopped answering"
+    if (former := cluster.member(found.leader)) is not None:
+        in_past_tense = f" {states.predicate(former.state)}".replace(" is ", " was ").replace(" has ", " had ")
+        return "" if former.state == State.RUNNING else f"{former.name}'s server{in_past_tense}"
+    own = cluster.member(view.me)
+    is_connected = own is not None and not own.tags.replicatefrom and found.stream_ended_at is None
+    return leader_change.probably_lost(found.leader) if is_connected else f"{found.leader}'s agent stopped reporting"
+
+
+def _has_failed(view: View, cluster: Cluster, found: LeaderLoss) -> bool:
+    """Returns whether the former leader did not hand over. One that does keeps its member key, unless its agent ends."""
+    former = cluster.member(found.leader)
+    if found.switchover is not None and found.switchover.by == BY_AGENT_EXIT and found.stream_ended_at is not None:
+        return False
+    return former is None or former.state in (State.CRASHED, State.START_FAILED) or former.name in host_loss.suspected(view)
 
 
 def _silent_since(view: View, found: LeaderLoss, commits: downtime.Commits) -> Instant | None:

@@ -2,10 +2,10 @@
 Pure.
 
 A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
-recorded once. A new agent continues with the events in its own key.
+recorded once. A server that has stopped without a job is recorded as noticed.
+A new agent continues with the events in its own key.
 """
 
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 from pgctl.ha import irreversible
@@ -13,11 +13,12 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
-from pgctl.ha.types.jobs import Clone, Job, Promote, Rebuild, Rewind, StartPrimary, Stop
+from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import events as event_model
 from pgctl.model import holdups, leader_change
-from pgctl.model.events import LEADER_CHANGES, MAX_RECENT_EVENTS, Event, Refused
+from pgctl.model.events import AFTER_LEASE, AT_AGENT_EXIT, LEADER_CHANGES, MAX_RECENT_EVENTS, STOPS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
 from pgctl.primitives import quoting
@@ -26,7 +27,7 @@ from pgctl.primitives.units import Instant
 LONGEST = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
 _HELD_FOR = 5.0
-"""The event of a start waits so many seconds for commits to work. After that its downtime is only a lower bound."""
+"""The event of a new primary waits so many seconds for commits to work. After that its downtime is only a lower bound."""
 
 
 class OpenEvent(NamedTuple):
@@ -37,7 +38,10 @@ class OpenEvent(NamedTuple):
 
 
 class HeldEvent(NamedTuple):
-    """The primary has started, but its downtime lasts until the synchronous standbys have connected."""
+    """The server is the primary, but its downtime lasts until the synchronous standbys have connected.
+
+    A promotion is recorded meanwhile with a lower bound, because the event history must name the leader at once.
+    """
 
     event: Event
     started_at: Instant
@@ -50,6 +54,10 @@ class OwnEvents(NamedTuple):
     recent_events: tuple[Event, ...] = ()
     """What this member did last, for its member key, oldest first."""
     held: HeldEvent | None = None
+    runs_as: Phase | None = None
+    """What the server was when it last accepted connections. It is None once an event or a job accounts for its end."""
+    acquiring: bool = False
+    """The last event is that of the leader lock, which its cycle acquired only after it had waited for other members."""
 
 
 def observe(view: View) -> OwnEvents:
@@ -57,17 +65,63 @@ def observe(view: View) -> OwnEvents:
     found, own = view.recall(OwnEvents), view.cluster.member(view.me) if was_read(view) else None
     if own is not None and view.memory.published is None and not found.recent_events:
         found = found._replace(recent_events=own.recent_events)
+    if found.acquiring:
+        *earlier, taken = found.recent_events
+        found = found._replace(recent_events=(*earlier, taken._replace(at=stamp(view))), acquiring=False)
     if found.held is not None:
         found = _release(view, found, found.held)
     for event in view.ended_requests:
         found = _add(found, event)
-    return found if view.ended is None else _finish(view, view.ended, found)
+    if view.ended is not None:
+        found = _finish(view, view.ended, found)
+    return _watch_server(view, found)
+
+
+def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
+    """Returns the events of an agent that ends, and whose server has stopped, by `last_stop` if it still ran.
+
+    No cycle has seen the end of the view's job. If the exit has `interrupted` that, it has not failed, but one that was
+    requested still ends in an event.
+    """
+    events = view.recall(OwnEvents)
+    if events.held is not None:
+        events = _release(view, events, events.held)
+    ended = view.ended
+    if ended is not None and events.open_event is not None:
+        has_stopped = ended.job.event in STOPS and ended.cut_off is not None
+        if has_stopped or ended.ok or ended.job.request_id or not interrupted:
+            events = _finish(view, ended, events)
+        if has_stopped:
+            return events
+    if last_stop is None or last_stop.cut_off is None:
+        return events
+    what = "demotion" if events.runs_as is Phase.PRIMARY else "stop"
+    return _add(
+        events, Event(stamp(view, last_stop.cut_off), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT)
+    )
+
+
+def _watch_server(view: View, events: OwnEvents) -> OwnEvents:
+    """Records a stop that no job has made: that of an operator, or of the fence. A crash is told by the next start."""
+    server = view.server
+    if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
+        events = events._replace(runs_as=None)
+    if server.phase in (Phase.PRIMARY, Phase.STANDBY):
+        return events._replace(runs_as=server.phase)
+    if server.running or events.runs_as is None:
+        return events
+    seen_at = downtime.seen_at(view)
+    was_primary = events.runs_as is Phase.PRIMARY
+    lease_ran_out = was_primary and not view.settings.pause and view.lease.left(seen_at) <= view.margin
+    if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
+        event = Event(stamp(view, seen_at), "demotion" if was_primary else "stop", view.me, timeline=server.timeline)
+        events = _add(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
+    return events._replace(runs_as=None)
 
 
 def stamp(view: View, at: Instant | None = None) -> str:
     """UTC, ISO 8601, milliseconds: now, or `at` by the clock that the view was made with."""
-    wall = view.wall - view.since(at)
-    return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
+    return event_model.stamp(view.wall - view.since(at))
 
 
 def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
@@ -80,8 +134,9 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
         events = _add(events, unfulfilled._replace(why=reason))
     if any(isinstance(effect, KillServer) for effect in effects):
-        what = "demotion" if view.leads else "stop"
-        return _add(events, Event(stamp(view), what, view.me, timeline=view.server.timeline, rule=rule, why=why))
+        what = "demotion" if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else "stop"
+        killed = Event(stamp(view, downtime.seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why)
+        return _add(events._replace(runs_as=None), killed)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
         return events  # which is over when the new version serves
     if job is not None:
@@ -90,7 +145,10 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
-        return _add(events, _of_upgrade(view, taken))
+        if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
+            taken = _with_request(view, taken._replace(standby_cluster=True))
+        taken = _of_upgrade(view, taken)
+        return _add(events, taken)._replace(acquiring=taken.what == "lead")
     return events
 
 
@@ -116,6 +174,21 @@ def _of_upgrade(view: ReadView, taken: Event) -> Event:
     return taken._replace(what="upgrade", by=plan.by, why=why, refused=refused)
 
 
+def _with_request(view: View, event: Event) -> Event:
+    """Adds the request that has led to a change of leader, if one has."""
+    seen = view.recall(LeaderLoss)
+    request = view.cluster.failover_request if was_read(view) and failover_requests.due(view) else seen.switchover
+    if request is None:
+        return event
+    leader_has_failed = bool(seen.leader) and seen.leader == event.source and seen.failed
+    if request.switchover and (leader_has_failed or event.source not in ("", request.leader)):
+        return event
+    if not request.switchover and request.candidate not in (None, view.me):
+        return event
+    kind = "switchover" if request.switchover else "failover"
+    return event._replace(request=kind, by=request.by, restored_to=request.restored_to)
+
+
 def _event(view: View, job: Job) -> Event:
     """What is known of a job when it begins."""
     asked = (
@@ -131,15 +204,13 @@ def _event(view: View, job: Job) -> Event:
             seen, former = view.recall(LeaderLoss), view.recall(Vacancy).former_leader or ""
             if former == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
                 former = seen.leader or former
-            moved = "failover" if former not in ("", view.me) else "promotion"
-            if request is not None and due:
-                moved = "switchover" if request.switchover else "failover"
-                event = event._replace(restored_to=request.restored_to)
+            event = _with_request(view, event._replace(source=former, target=view.me, by=""))
+            moved = event.request or ("failover" if former not in ("", view.me) else "promotion")
             if moved == "failover" and seen.leader == former:
                 # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
                 synchronous = seen.synchronous and not irreversible.lacks_replaced_wal(view)
                 event = event._replace(cause=seen.cause, synchronous=synchronous)
-            return event._replace(what=moved, source=former, target=view.me, by=request.by if request and due else "")
+            return event._replace(what=moved)
         case Stop():
             fell = view.server.phase is Phase.PRIMARY
             by = request.by if request and due and job.handover else ""
@@ -148,7 +219,7 @@ def _event(view: View, job: Job) -> Event:
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
         case Clone(source=source) | Rebuild(source=source) | Rewind(source=source):
-            return event._replace(source=source.name if source else "")
+            return event._replace(source=source.name if source else "", restored_to=view.server.restored_to)
     return event
 
 
@@ -161,32 +232,49 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
         return events
     if ended.withdrawn or (ended.job.event == "demotion" and ended.cut_off is None):
         return events._replace(open_event=None)  # clients noticed nothing
-    event = open_event.event._replace(
-        failed="" if ended.achieved else quoting.clean(ended.message, longest=LONGEST), timeline=view.server.timeline
-    )
-    stopped = ended.job.event in ("stop", "demotion")
+    stopped = ended.job.event in STOPS
+    # A shutdown that has begun goes on, even if the agent does not wait for its end.
+    goes_down = stopped and ended.cut_off is not None and view.server.phase in (Phase.STOPPING, Phase.DOWN)
+    failure = "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=LONGEST)
+    event = open_event.event._replace(failed=failure, timeline=view.server.timeline)
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
     refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
     refused = leader_loss.narrowed(view, refused, at) if event.synchronous else refused
-    event = event._replace(at=stamp(view, at), refused=refused, lost=ended.lost)
+    if refused is not None and event.what == "failover" and view.settings.pause:
+        refused = refused._replace(least=0.0)  # nothing stops a former leader then
+    # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
+    gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
+    event = event._replace(at=stamp(view, at), refused=refused, lost=None if gives_up_restored_data else ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
-    if event.what in ("start", "restart") and refused is not None and downtime.lacks_standbys(view):
-        return events._replace(open_event=None, held=HeldEvent(event, at, view.now))
-    return _add(events._replace(open_event=None), event)
+    events = events._replace(open_event=None)
+    if refused is None or not downtime.needs_standbys(view):
+        return _add(events, event)
+    if event.what in LEADER_CHANGES:
+        events = _add(events, _with_wait(event, Refused(0.0, None)))
+    return _release(view, events, HeldEvent(event, at, at))
 
 
 def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
     """Records the held event once commits work, with the time that they have waited."""
+    seen_at = downtime.seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
     if commits_wait:
-        held = held._replace(waited_until=view.now)
-        if view.job is None and view.since(held.started_at) < _HELD_FOR:
+        held = held._replace(waited_until=seen_at)
+        if view.running is None and seen_at - held.started_at < _HELD_FOR:
             return events._replace(held=held)
-    assert held.event.refused is not None
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
-    waited = Refused(held.waited_until - held.started_at, view.since(held.started_at) if commits_work else None)
-    event = held.event._replace(at=stamp(view, held.waited_until), refused=downtime.extended(held.event.refused, waited))
-    return _add(events._replace(held=None), event)
+    longest = round(seen_at - held.started_at, 3) if commits_work else None
+    event = _with_wait(held.event, Refused(round(held.waited_until - held.started_at, 3), longest))
+    events = events._replace(held=None)
+    if event.what not in LEADER_CHANGES:
+        return _add(events, event)
+    completed = (event if (each.at, each.what) == (event.at, event.what) else each for each in events.recent_events)
+    return events._replace(recent_events=tuple(completed))
+
+
+def _with_wait(event: Event, waited: Refused) -> Event:
+    assert event.refused is not None
+    return event._replace(refused=downtime.extended(event.refused, waited), waited=waited)
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:

@@ -4,8 +4,10 @@ import pytest
 
 from pgctl.model import events, leader_change
 from pgctl.model.events import Event, Journal, LostWal, Refused
+from pgctl.model.history import SKIPPED_REASON
 
 KEPT = "nothing (all acknowledged commits kept)"
+GUESS = "a stopped reporting (its host was probably lost)"
 FAILOVER = Event("2030-01-02T00:00:20+00:00", "failover", "b", "a", "b", 3, why="it has the most WAL")
 HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refused=Refused(18.1, 19.1))
 
@@ -28,9 +30,9 @@ def test_commits_are_said_to_be_kept_only_where_that_is_proven(synchronous, lost
 
 def test_the_cause_is_what_happened_and_never_the_election():
     stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="lead.20", why="the sentence of the rule")
-    assert leader_change.cause(Journal(), FAILOVER) == "a was lost"
+    assert leader_change.cause(Journal(), FAILOVER) == "a lost the leader lock"
     assert leader_change.cause(Journal((stop,)), HOST_LOST) == (
-        "the server on a was stopped because its agent could not renew the leader lock in time"
+        "the server on a was stopped because its agent could not renew the leader lock in the DCS in time"
     )
     assert leader_change.cause(Journal((stop,)), HOST_LOST._replace(by="al")) == "requested by al"
 
@@ -43,16 +45,37 @@ def failed_over(prod):
 
 
 def test_the_summary_is_there_in_every_format(failed_over):
-    assert "a's host was lost" not in failed_over.run("history").stdout
-    cells = ["3", "2030-01-02 00:00", "failover a -> b: a's host was lost", "18s to 19s", KEPT]
+    assert GUESS not in failed_over.run("history").stdout
+    cells = ["3", "2030-01-02 00:00", f"failover a -> b: {GUESS}", "18s to 19s", KEPT]
     assert failed_over.run("history", "--summary", "-f", "tsv").stdout.splitlines()[-1].split("\t") == cells
     assert all(cell in failed_over.run("history", "--summary").stdout for cell in (*cells, "2030-01-02 00:00:20 UTC"))
     before, last = failed_over.rows("history", "--summary")
     assert (before["timeline"], before["downtime"], before["lost"]) == (2, "unknown", "unknown")
-    assert (last["cause"], last["refused_s"], last["lost"]) == ("a's host was lost", [18.1, 19.1], KEPT)
+    assert (last["cause"], last["refused_s"], last["lost"]) == (GUESS, [18.1, 19.1], KEPT)
 
 
 @pytest.mark.parametrize("only", [("-n", "1"), ("--since", "2030-01-01T12:00Z")])
 def test_timelines_can_be_limited(failed_over, only):
     assert [row["TL"] for row in failed_over.rows("history", *only)] == [2]
     assert [row["timeline"] for row in failed_over.rows("history", "--summary", *only)] == [3]
+
+
+def test_the_former_leaders_account_is_the_stop_that_ended_its_time_as_the_primary():
+    stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="cut.20")
+    start = Event("2030-01-02T00:00:12+00:00", "start", "a", rule="cut.50")
+    assert "could not reach the DCS" in leader_change.cause(Journal((stop, start)), HOST_LOST)
+    assert leader_change.cause(Journal((stop, start._replace(refused=Refused(2, 2)))), HOST_LOST) == GUESS
+    for no_cause in ({"failed": "it was left running"}, {"at": "2030-01-01T00:00:00Z"}, {"at": "2030-01-03T00:00:00Z"}):
+        assert leader_change.cause(Journal((stop._replace(**no_cause),)), HOST_LOST) == GUESS
+
+
+def test_a_timeline_that_was_only_claimed_has_no_row(failed_over):
+    failed_over.put("history", [[1, 100, "why"], [2, 100, SKIPPED_REASON, FAILOVER.at, "b"]])
+    assert [row["timeline"] for row in failed_over.rows("history", "--summary")] == [3]
+    assert [(row["TL"], row["Reason"], row["New Leader"]) for row in failed_over.rows("history")] == [(1, "why", "b")]
+
+
+def test_a_point_in_time_recovery_is_one_change(prod):
+    prod.put("history", [[1, 100, "before 2030-01-01"], [2, 200, "why", FAILOVER.at, "b"]])
+    prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(FAILOVER._replace(restored_to="2030-01-01"))]})
+    assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3]

@@ -67,7 +67,7 @@ def test_events_for_people_newest_last_and_by_time(prod: FakeCluster) -> None:
         "2030-01-01 00:00:00 UTC  bootstrap    a created the cluster.",
         "2030-01-02 00:00:01 UTC  pause        Maintenance mode was turned on, so there is no automatic failover. "
         "Requested by alice@db1 (from 10.0.0.1).",
-        "2030-01-02 00:00:07 UTC  failover     a was lost, so b was promoted to primary (timeline 2). "
+        "2030-01-02 00:00:07 UTC  failover     a lost the leader lock, so b was promoted to primary (timeline 2). "
         "Writes paused for 6.5 s to 14 s. It is not known whether commits were lost.",
     ]
     assert [line.split()[3] for line in prod.run("history", "--events", "-n", "1").stdout.splitlines()] == ["failover"]
@@ -77,7 +77,7 @@ def test_events_for_programs(prod: FakeCluster) -> None:
     write_journal(prod)
     found = prod.rows("history", "--events", "--since", "2030-01-02T00:00Z")
     assert [event["what"] for event in found] == ["pause", "failover"] and found[1]["refused_s"] == [6.5, 13.5]
-    assert found[1]["rule"] == "race.85" and found[1]["text"].startswith("a was lost, so b was promoted")
+    assert found[1]["rule"] == "race.85" and found[1]["text"].startswith("a lost the leader lock, so b was promoted")
     header, *lines = prod.run("history", "--events", "-f", "tsv").stdout.splitlines()
     row = dict(zip(header.split("\t"), lines[-1].split("\t"), strict=True))
     assert (row["From"], row["To"], row["Refused From"], row["Refused To"]) == ("a", "b", "6.5", "13.5")

@@ -10,6 +10,7 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
+from pgctl.model import events, leader_change
 from pgctl.model.cluster import Leader, Revision
 from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.member import Member
@@ -129,3 +130,14 @@ def test_only_a_handover_makes_the_next_leaders_range_exact():
     assert settled("switchover", stop, start) == Refused(1, 35)
     assert settled("failover", stop._replace(timeline=1)) == Refused(10, 35)
     assert settled("failover", stop._replace(timeline=1), timeline=3) == Refused(1, 35), "timeline 2 may have had commits"
+
+
+def test_a_stop_by_the_fence_is_noticed_and_explains_the_failover():
+    (stop,) = Agent().sees(99, Phase.PRIMARY).sees(130, Phase.DOWN).sees(131, Phase.DOWN).memory.of(OwnEvents).recent_events
+    failover = Event(events.stamp(AT + 120), "failover", "a", "b", "a", 3, cause="a guess")
+    assert leader_change.cause(Journal((failover, stop)), failover) == "b's agent did not renew its lease in the DCS in time"
+
+
+def test_a_crash_that_is_seen_after_a_slow_read_of_the_dcs_may_have_come_during_that():
+    agent = Agent().sees(99, Phase.PRIMARY).sees(100, Phase.DOWN, read_at=108, wal_written_at=AT + 107)
+    assert agent.does(StartPrimary(), 109) == Refused(1, 2)

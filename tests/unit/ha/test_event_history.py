@@ -13,7 +13,7 @@ from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
-from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Restart, StartPrimary, StartStandby, Stop
+from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ConfigRequest, JobState, MemberConfig, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
@@ -388,3 +388,37 @@ def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connect
     own = observed(101.3, own, "async")
     assert own.recent_events == ()
     assert [event.refused for event in observed(at, own, state).recent_events] == [refused]
+
+
+@pytest.mark.parametrize(("restored_to", "lost"), [("", LostWal(900, 2)), ("2023-11-14T20:00:00+00:00", None)])
+def test_data_that_were_recovered_beside_the_cluster_are_no_loss(restored_to, lost):
+    seen = replace(view(), server=ServerState(Phase.STANDBY, restored_to=restored_to))
+    memory = begun(seen, "", (StartJob(Rebuild()),), "")
+    ended = replace(view(memory=memory), job=JobState(Rebuild(), seen.now, True, True, lost=LostWal(900, 2)))
+    assert [event.lost for event in own_events.observe(ended).recent_events] == [lost]
+
+
+@pytest.mark.parametrize(
+    ("change", "between", "counts"),
+    [
+        ("failover", ("lead", "b"), True),
+        ("failover", ("recover", "a"), False),
+        ("failover", ("restart", "a", "", "", 2), False),
+        ("switchover", ("joined", "c"), False),
+    ],
+)
+def test_a_loss_belongs_to_a_failover_only_if_the_data_were_those_of_the_former_primary(change, between, counts):
+    known = Journal((Event("1", change, "b", "a", "b", 2), Event("2", *between)), Reported("b", 2), True)
+    former = Member("a", recent_events=(Event("3", "reinitialize", "a", lost=LostWal(900, 2)),))
+    assert (written(view(known=known, members=(former,))).events[0].lost is not None) is counts
+
+
+@pytest.mark.parametrize(
+    ("job", "cut_off", "rule"), [(Stop(handover=True), 100.5, "lead.70"), (StartStandby(), None, "shutdown")]
+)
+def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, cut_off, rule):
+    memory = begun(view(), "lead.70", (StartJob(job),), "")
+    cancelled = JobState(job, 100.0, True, False, "it was cancelled", cut_off=cut_off)
+    last = replace(view(now=102, memory=memory), server=ServerState(Phase.DOWN), job=cancelled)
+    own = own_events.at_exit(last, JobState(Stop(), 101.0, True, True, cut_off=101.0), interrupted=True)
+    assert [(event.rule, event.failed) for event in own.recent_events] == [(rule, "")]

@@ -63,7 +63,8 @@ def failover(
 
 def test_with_steady_commits_the_downtime_is_known_to_a_second():
     event = failover()
-    assert (event.what, event.cause, event.synchronous, event.refused) == ("failover", "a's host was lost", True, (18, 19))
+    assert event.cause == "a stopped reporting (its host was probably lost)"
+    assert (event.what, event.synchronous, event.refused) == ("failover", True, (18, 19))
 
 
 def test_a_promotion_in_a_later_cycle_than_the_leader_lock_is_a_failover_too():
@@ -73,7 +74,7 @@ def test_a_promotion_in_a_later_cycle_than_the_leader_lock_is_a_failover_too():
 def test_idle_time_is_no_downtime():
     assert failover(last_commit=50).refused == (16, 69)
     fenced = failover(last_commit=50, stream_ends=116)  # only the agent was lost, and the server ran on
-    assert (fenced.refused, fenced.cause) == ((2, 69), "")
+    assert (fenced.refused, fenced.cause) == ((2, 69), "a's agent stopped reporting")
 
 
 def test_a_server_that_outlived_its_agent_is_not_down_from_its_last_commit():

@@ -4,7 +4,7 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.model import event_text, events, leader_change
-from pgctl.model.events import Event, Journal, LostWal, Refused
+from pgctl.model.events import AFTER_LEASE, AT_AGENT_EXIT, Event, Journal, LostWal, Refused
 
 AT = "2030-01-02T00:00:20+00:00"
 EARLIER = "2030-01-02T00:00:10+00:00"
@@ -26,7 +26,9 @@ def test_a_crash_is_named_only_if_it_is_known_and_the_agent_did_not_kill_the_ser
 
 def test_a_failover_begins_with_its_cause_and_keeps_the_case_of_a_name():
     stop = Event(EARLIER, "demotion", "a", rule="lead.25", why="its disk does not complete writes")
-    assert describe(FAILOVER).startswith("a was lost, so b was promoted to primary (timeline 3). Writes paused for 7 s to")
+    assert describe(FAILOVER).startswith(
+        "a lost the leader lock, so b was promoted to primary (timeline 3). Writes paused for 7 s to"
+    )
     assert describe(FAILOVER, stop).startswith(
         "The server on a was stopped because it no longer served clients (its disk does not complete writes), so b was"
     )
@@ -70,4 +72,4 @@ def test_an_event_without_any_field_has_a_sentence(what):
 
 def test_the_wordings_name_rules_that_exist():
     named = {rule for wording in event_text.WORDINGS.values() for rules in wording.by_rule for rule in rules.split()}
-    assert named | leader_change.STOP_REASONS.keys() <= RULES.by_id.keys()
+    assert named | leader_change.STOP_REASONS.keys() <= {*RULES.by_id, AFTER_LEASE, AT_AGENT_EXIT}

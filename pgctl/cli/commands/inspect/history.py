@@ -1,7 +1,7 @@
 """`pgctl history`: past leaders by timeline; with `--events` the event history."""
 
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 
 import click
 
@@ -22,6 +22,7 @@ from pgctl.rest import schema
 
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
 _LOST = "Lost WAL"
+_NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 @options.command("history")
@@ -64,26 +65,31 @@ def _changes(
     history: History, journal: Journal, since: datetime | None, limit: int | None, *, summary: bool
 ) -> CommandOutput:
     """Returns the selected changes of leader. If `since` leaves none, people read that there are earlier ones."""
-    lines = _select(history, journal, since, limit)
-    output = (events_view.timelines if summary else render)(lines, journal)
-    if lines or since is None or not history.lines:
+    changes = events_view.leader_changes(history, journal)
+    if summary:
+        times_of_rows = [leader_change.time_of(event) for event in changes]
+        output = events_view.summary(changes[_first_shown(times_of_rows, since, limit) :], journal)
+    else:
+        began = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
+        times_of_rows = [began.get(timeline, _NEVER) for _, timeline in history.promotions]
+        output = render(history.promotions[_first_shown(times_of_rows, since, limit) :], journal)
+    if output.value or since is None or not times_of_rows:
         return output
-    earlier = show_count(len(history.lines), "earlier change")
+    earlier = show_count(len(times_of_rows), "earlier change")
     return output._replace(pretty=(f"The history has no change of leader since {show_moment(since)}, but {earlier}.",))
 
 
-def _select(history: History, journal: Journal, since: datetime | None, limit: int | None) -> list[HistoryLine]:
-    """Returns the newest `limit` lines from `since` on. A line without a time stays if an earlier one does."""
-    began = map(leader_change.time_of, events_view.beginnings(history.lines, journal))
-    first = next((place for place, time in enumerate(began) if since is None or time >= since), len(history.lines))
-    return list(history.lines[first:][-limit if limit else 0 :])
+def _first_shown(began: Sequence[datetime], since: datetime | None, limit: int | None) -> int:
+    """Returns where the newest `limit` rows from `since` on begin. A row without a time stays if an earlier one does."""
+    first = next((place for place, time in enumerate(began) if since is None or time >= since), len(began))
+    return max(first, len(began) - limit) if limit else first
 
 
-def render(lines: Sequence[HistoryLine], journal: Journal) -> CommandOutput:
+def render(promotions: Sequence[tuple[HistoryLine, int]], journal: Journal) -> CommandOutput:
     """Returns the lines as patronictl has them. Positions are X/Y for people, else bytes. A loss adds the last column."""
     right = frozenset({0, 1})
     lost = {event.timeline: event.lost for event in journal.events if event.what in LEADER_CHANGES and event.lost}
-    rows = [(line, lost.get(line.timeline + 1)) for line in lines]
+    rows = [(line, lost.get(timeline)) for line, timeline in promotions]
     columns = (*_COLUMNS, _LOST) if any(loss for _, loss in rows) else _COLUMNS
     pretty, tsv, value = [], [], []
     for line, loss in rows:
