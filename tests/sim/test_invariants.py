@@ -5,10 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model.events import Journal
+from pgctl.model import events as journal
+from pgctl.model.events import Journal, Refused
+from pgctl.model.history import History
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
 from tests.sim.checkers import INVARIANTS, Result
+from tests.sim.checks.journal import EPOCH
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
     ActBegan,
@@ -40,6 +43,12 @@ from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, r
 
 def also(found: Record, *events: Event) -> Record:
     return replace(found, events=[*found.events, *events])
+
+
+def telling(*acts: Event, **fields: object) -> Record:
+    """A failover whose event has these fields."""
+    event = journal.Event(journal.stamp(EPOCH + 6), "failover", "b", "a", "b", 2)._replace(**fields)
+    return replace(record(*FAILOVER, *acts), journals=[(7, Journal((event,)), History())])
 
 
 def counterexamples() -> dict[str, list[Record]]:
@@ -96,6 +105,14 @@ OTHERS = {
     "unused slots dropped": also(ended(slots=((STRAY, 2),)), SlotChanged(8, "a", STRAY, True)),
     "request carried out once": record(*FAILOVER, *(HandedOver(at, "a", request_revision=7) for at in (5.2, 5.3))),
     "journal tells each event once": ended(journal=Journal()),
+    "events happened as told": telling(timeline=3),
+    "told causes are true": telling(cause="a was lost"),
+    "told downtimes are true": telling(refused=Refused(0.1, 0.1)),
+    "told losses are true": telling(synchronous=True),
+    "a plain fault is explained": replace(
+        telling(ActBegan(4, "lose host", "a", 9)), acknowledged=[(-2, 1, "a"), (4, 2, "a")]
+    ),
+    "routine work is quiet": telling(ActBegan(4, "switchover", "a", 4)),
     "key released when start fails": replace(record(*agents.BEGAN, *agents.DOWN), primary_start_timeout=5.0),
     "rewound member streams": also(ended(streams=False), agents.rewound(7)),
     "no healthy leader stopped": record(*A_LEADS, WritesEnded(5, "a", "stopped")),

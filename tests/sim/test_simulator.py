@@ -62,6 +62,8 @@ RARE = {
     "failed bootstrap frees initialize": Plan(
         5.0, "", (), bootstrap_acts=tuple(Act(0.1, "fail jobs", name, 3.0) for name in NAMES)
     ),
+    "a plain fault is explained": Plan(5.0, "", (CRASH,)),
+    "routine work is quiet": Plan(5.0, "", (Act(10.0, "switchover", LEADER),)),
     "free key is taken": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),)),
     "key released when start fails": Plan(5.0, "", (Act(10.0, "fail jobs", LEADER, 40.0), CRASH), primary_start_timeout=4.0),
     "the fittest member leads": Plan(5.0, "", (Act(10.0, "power cut", LEADER, 8.0),), after=45.0),

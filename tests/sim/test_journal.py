@@ -1,0 +1,74 @@
+"""What the event history says after plain faults and routine work, and that its invariants find a false statement."""
+
+import pytest
+
+from pgctl.ha.reporting import downtime, own_events
+from pgctl.model import events, leader_change
+from pgctl.model.events import LostWal
+from tests.sim.checkers import Result
+from tests.sim.checks import journal
+from tests.sim.generators import LEADER, SYNCHRONOUS, Act, Plan
+from tests.sim.history import run
+from tests.sim.local_server import LocalServer
+from tests.sim.modes import Mode
+
+pytestmark = pytest.mark.sim
+
+
+def only(kind, mode=Mode.ASYNCHRONOUS, lasts=15.0, member=LEADER):
+    return Plan(8.0, "", (Act(8.0, kind, member, lasts),), mode, 1, after=3.0)
+
+
+def played(plan, tried):
+    outcome = run(1, plan)
+    assert not outcome.violations
+    assert {each.invariant: each.result for each in outcome.findings}[tried] is Result.YES
+    return " ".join(each.text for each in journal.told(outcome.record, in_the_end=True))
+
+
+@pytest.mark.parametrize("mode", [Mode.ASYNCHRONOUS, Mode.STRICT])
+@pytest.mark.parametrize("fault", journal.PLAIN_FAULTS)
+def test_a_plain_fault_is_explained(fault, mode):
+    played(only(fault, mode), "a plain fault is explained")
+
+
+@pytest.mark.parametrize("mode", [Mode.STRICT, Mode.QUORUM, Mode.STANDBY])
+@pytest.mark.parametrize("work", ["reboot", "switchover", "restart"])
+def test_routine_work_is_quiet(work, mode):
+    played(only(work, mode, lasts=3.0), "routine work is quiet")
+
+
+def test_a_rebooted_standby_says_why_it_stopped():
+    text = played(only("reboot", Mode.SYNCHRONOUS, member=SYNCHRONOUS), "routine work is quiet")
+    assert "was stopped because its agent was shutting down" in text
+
+
+UNSENT = (Act(6.0, "cut link", "b", 5.0, "a"), Act(6.0, "cut link", "b", 5.0, "c"), Act(8.0, "lose host", "b", 45.0))
+LOSES_COMMITS = Plan(8.0, "", UNSENT, first="b")
+
+
+def test_a_switchover_whose_leader_is_lost_is_a_failover():
+    plan = Plan(8.0, "", (*UNSENT, Act(8.5, "switchover", "a", number=8.0)), first="b")
+    text = played(plan, "told losses are true")
+    assert "failover from b" in text and "The cluster lost" in text
+
+
+def as_failure(events, event, add=own_events._add):
+    return add(events, event._replace(failed="cancelled") if event.what == "demotion" else event)
+
+
+@pytest.mark.parametrize(
+    ("bug", "plan", "invariant"),
+    [
+        ((events, "stamp", lambda wall, stamp=events.stamp: stamp(wall + 2)), only("restart"), "events happened as told"),
+        ((leader_change, "cause", lambda _, event: f"{event.source} was lost"), only("cut store"), "told causes are true"),
+        ((downtime, "needs_standbys", lambda view: False), only("reboot", Mode.STRICT), "told downtimes are true"),
+        ((LocalServer, "own_wal", lambda *_: LostWal(8, 1)), LOSES_COMMITS, "told losses are true"),
+        ((leader_change, "_own_account", lambda *_: None), only("cut store"), "a plain fault is explained"),
+        ((downtime, "until", lambda *_: None), only("lose host"), "a plain fault is explained"),
+        ((own_events, "_add", as_failure), only("reboot"), "routine work is quiet"),
+    ],
+)
+def test_a_false_or_vague_statement_is_found(monkeypatch, bug, plan, invariant):
+    monkeypatch.setattr(*bug)
+    assert invariant in {finding.invariant for finding in run(1, plan).violations}
