@@ -217,7 +217,6 @@ class Loop:
             member_request=self._executor.current_request,
             promise=services.promise.read(),
             logical=services.logical_slots.result(),
-            config_request=self._executor.config_request,
             ended_requests=self._executor.ended.events,
             forgotten=self._executor.forgotten,
             hazard=services.published_state.observations.hazard or "",

@@ -150,7 +150,7 @@ class CommandContext:
     def store(self, scope: str) -> ClusterStore:
         """Returns the DCS of one cluster, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
-            self._stores[scope] = ClusterStore(self._open_store(scope), scope)
+            self._stores[scope] = ClusterStore(self._open_store(scope), scope, author=local_user)
         return self._stores[scope]
 
     def _open_store(self, scope: str) -> Store:

@@ -28,11 +28,12 @@ from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 _TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
 """A path is a cluster only if it has one of these keys or a member. Other programs may use the same namespace."""
+_AGAIN = Seconds(0.05)
 
 T = TypeVar("T")
 
@@ -40,10 +41,11 @@ T = TypeVar("T")
 class ClusterStore:
     """One cluster in one DCS. If `/config` is unreadable, the last readable settings stay in effect.
 
-    `settings` apply until `/config` exists, as in a new cluster.
+    `settings` apply until `/config` exists, as in a new cluster. `author` returns who changes them through this object.
     """
 
-    def __init__(self, store: Store, scope: str, settings: Settings | None = None) -> None:
+    def __init__(self, store: Store, scope: str, settings: Settings | None = None, author: Callable[[], str] = str) -> None:
+        self._author = author
         self._store = store
         self.scope = scope
         self._settings = settings
@@ -151,11 +153,37 @@ class ClusterStore:
         return self._store.put(keys.EVENTS, events.write(journal), expect=expect, budget=budget)
 
     def change_config(
-        self, cluster: Cluster, wanted: Mapping[str, object], change: Change, *, budget: Seconds
+        self, cluster: Cluster, wanted: Mapping[str, object], change: Change, *, budget: Seconds, by: str = ""
     ) -> WriteResult:
-        """Replaces the settings of that reading. Raises RequestRefused for another owner's key, and ConfigError."""
+        """Replaces the settings of that reading, and records who did that.
+
+        Raises RequestRefused for another owner's key, and ConfigError.
+        """
         document = config_owners.permitted(cluster.config, wanted, change)
-        return self.write_config(document, expect=cluster.revision("config"), budget=budget)
+        at = events.stamp(self._store.clock.wall())
+        deadline = Instant(self._store.clock.now() + budget)
+        outcome = self.write_config(document, expect=cluster.revision("config"), budget=budget)
+        if isinstance(outcome, Applied):
+            with suppress(PgctlError):  # the change stands, and the leader records it without its author
+                self._record_change(cluster, document, at, by or self._author(), deadline)
+        return outcome
+
+    def _record_change(self, before: Cluster, document: Mapping[str, object], at: str, by: str, deadline: Instant) -> None:
+        """Adds a change of the settings to the event history, which the leader may be writing at the same time."""
+        from pgctl.model import settings_events  # noqa: PLC0415 - `list` does without hashlib
+
+        clock = self._store.clock
+        stored = cluster_documents.read_config(self.config_text(document)) or {}
+        while (left := deadline - clock.now()) > 0:
+            half = Seconds(left / 2)
+            item = self._store.snapshot(budget=half).items.get(keys.EVENTS)
+            if item is None:
+                return
+            journal = events.read(item.value)
+            wanted = settings_events.recorded(journal, before, stored, at, by)
+            if wanted == journal or isinstance(self.write_journal(wanted, expect=item.revision, budget=half), Applied):
+                return
+            clock.sleep(_AGAIN)
 
     def write_config(
         self, document: Mapping[str, object], *, expect: Revision | None = None, budget: Seconds

@@ -105,6 +105,10 @@ class Store(ABC):
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
+    @property
+    def clock(self) -> Clock:
+        return self._clock
+
     @abstractmethod
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         """All keys and values; the reading is linearizable: it sees every write acknowledged before it began."""

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
-from pgctl.ha.types.view import ConfigRequest
 from pgctl.model import config_owners, settings
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.config_owners import Change
@@ -37,8 +36,8 @@ def change(
     ask: AskServer,
     budget: Callable[[], Seconds],
     kept: Mapping[str, object] | None = None,
-) -> tuple[Reply, ConfigRequest | None]:
-    """Changes the settings. Returns the reply, and what was stored, if anything.
+) -> Reply:
+    """Changes the settings, and returns the reply.
 
     `kept` is this member's copy of the settings. A patch applies to it if the DCS has lost them.
     """
@@ -47,31 +46,31 @@ def change(
     try:
         body = secret_settings.restore(command.body, known or {})
     except RequestRefused as error:
-        return Reply(400, f"{error.message}. {error.hint}"), None
+        return Reply(400, f"{error.message}. {error.hint}")
     if command.operation is operations.REPLACE_SETTINGS:
         wanted: Mapping[str, object] = body
         kind = Change.REPLACEMENT
     elif known is None:
-        return Reply(503, "the cluster has no usable configuration to change"), None
+        return Reply(503, "the cluster has no usable configuration to change")
     else:
         wanted = merge.patch_settings(known, body)[0]
         kind = config_owners.kind_of_patch(body)
     try:
         wanted = config_owners.permitted(known, wanted, kind)
     except RequestRefused as error:
-        return Reply(409, f"{error.message}. {error.hint}"), None
+        return Reply(409, f"{error.message}. {error.hint}")
     answer = Reply(200, json_values.dump(secret_settings.for_accounts(wanted)), JSON)
     if cluster.config is not None and merge.same(cluster.config, wanted):
-        return answer, None
+        return answer
     before = known or {}
     if named := () if command.may_name_programs else program_settings.named(before, wanted):
-        return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}"), None
+        return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
     if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)) is not None:
-        return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it."), None
-    outcome = store.change_config(cluster, wanted, kind, budget=budget())
+        return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it.")
+    outcome = store.change_config(cluster, wanted, kind, budget=budget(), by=command.requested_by)
     if isinstance(outcome, Rejected):
-        return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}"), None
-    return answer, ConfigRequest(wanted, command.requested_by)
+        return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}")
+    return answer
 
 
 def check(command: Command[Document], ask: AskServer, needs_restart: AskForRestart) -> Reply:

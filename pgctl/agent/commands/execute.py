@@ -23,7 +23,7 @@ from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
-from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.model import request_conflicts, sites
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
@@ -117,7 +117,6 @@ class CommandExecutor:
         self.ended = EndedRequests(self.name, self.clock)
         self.schedule = RestartSchedule(self.ended)
         self._scheduled_request_id = 0
-        self.config_request: ConfigRequest | None = None
         """The settings that a command stored last."""
 
     @property
@@ -173,9 +172,7 @@ class CommandExecutor:
 
     def change_settings(self, command: Command[Document], view: View) -> Reply:
         kept = view.server.kept_settings
-        reply, written = settings_command.change(self.store, command, self._rejected_parameters, self.budget, kept)
-        self.config_request = written or self.config_request
-        return reply
+        return settings_command.change(self.store, command, self._rejected_parameters, self.budget, kept)
 
     def check_settings(self, command: Command[Document], view: View) -> Reply:
         return settings_command.check(command, self._rejected_parameters, self._needs_restart)

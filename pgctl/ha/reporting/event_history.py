@@ -1,4 +1,6 @@
-"""What the event history lacks of this view. The leader writes it; others add only an agent's refusal to start. Pure.
+"""What the event history lacks of this view. The leader writes it. Pure.
+
+Others add only an agent's refusal to start, and their own changes of the settings.
 
 `model.events` says what the event history guarantees. The leader writes it last, after everything that a client or member
 waits for. Members report in their own keys what the leader cannot see, such as a reinitialization (`own_events`). Only the
@@ -6,7 +8,6 @@ member that stopped the primary knows when writes ended. Until it reports that, 
 saw (`downtime`).
 """
 
-import hashlib
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
@@ -16,23 +17,26 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import events
+from pgctl.model import events, settings_events
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LEADER_CHANGES, STOPS, Event, Journal, LostWal, Refused, Reported
 from pgctl.model.leader_change import DRIFT
 from pgctl.model.server import Phase
-from pgctl.model.values import json_values
 from pgctl.model.values.json_values import timestamp
 
 _REPLACE_DATA = frozenset({"rewind", "reinitialize", "recover", "clone"})
 _UNHEARD = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
+digest = derived(settings_events.digest)
+
 
 class RecordedConfig(NamedTuple):
     """The settings that the event history knows, to say what changed."""
 
     document: Mapping[str, object] | None = None
+    latest: Mapping[str, object] | None = None
+    """The settings of the last cycle, which it knows instead if that cycle's write was applied."""
 
 
 def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
@@ -41,8 +45,7 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
     if not view.server.timeline:
         return (), memory
     settings = digest(cluster.config)
-    if cluster.journal.known and settings == cluster.journal.reported.config:
-        memory = memory.put(RecordedConfig(document=cluster.config))
+    memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
     wanted = completed(view, cluster, settings)
     if wanted == cluster.journal:
         return (), memory
@@ -139,26 +142,32 @@ def _until_open(view: View, event: Event) -> Event:
     return event._replace(at=now, refused=Refused(round(event.refused.least + longer, 3), None))
 
 
-def _requested_by(view: View, cluster: Cluster) -> str:
-    """Who requested the present settings, if this agent received that request."""
-    request = view.config_request
-    return request.by if request is not None and request.document == cluster.config else ""
+def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:
+    """Returns the settings that the event history knows, if this agent has seen them."""
+    seen = (cluster.config, *view.recall(RecordedConfig))
+    return next((document for document in seen if digest(document) == cluster.journal.reported.config), None)
+
+
+def _author(view: View, cluster: Cluster) -> str:
+    """Returns this agent if one of its rules wrote the present settings. Other authors name themselves."""
+    written = view.recall(OwnEvents).written_settings
+    return f"the agent of {view.me}" if written is not None and written == cluster.config else ""
 
 
 def _pause(view: View, cluster: Cluster) -> list[Event]:
     if view.settings.pause == cluster.journal.reported.pause:
         return []
     what = "pause" if view.settings.pause else "resume"
-    return [Event(own_events.stamp(view), what, by=_requested_by(view, cluster))]
+    return [Event(own_events.stamp(view), what)]
 
 
 def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
     """An event for changed settings; with their names, if this agent has seen the former ones."""
     if not cluster.journal.known or settings == cluster.journal.reported.config:
         return []
-    last = view.recall(RecordedConfig).document
-    names = events.changes(last, cluster.config or {}) if last is not None else ()
-    return [Event(own_events.stamp(view), "settings", by=_requested_by(view, cluster), why=", ".join(names)[:200])]
+    last = _recorded_settings(view, cluster)
+    names = "" if last is None else settings_events.changed_names(last, cluster.config or {})
+    return [Event(own_events.stamp(view), "settings", by=_author(view, cluster), why=names)]
 
 
 def _members(view: View, cluster: Cluster) -> list[Event]:
@@ -245,16 +254,3 @@ def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
 def _between(first: str, second: str) -> float | None:
     (start, _), (end, _) = timestamp(first), timestamp(second)
     return None if start is None or end is None else round((end - start).total_seconds(), 3)
-
-
-@derived
-def digest(config: Mapping[str, object] | None) -> str:
-    """A hash of the settings, without `pause`."""
-    if config is None:
-        return ""
-    text = json_values.dump(_sorted({key: value for key, value in config.items() if key != "pause"}))
-    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
-
-
-def _sorted(value: object) -> object:
-    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value

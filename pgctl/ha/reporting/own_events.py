@@ -6,13 +6,14 @@ recorded once. A server that has stopped without a job is recorded as noticed.
 A new agent continues with the events in its own key.
 """
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.ha import irreversible
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
-from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
+from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
@@ -58,6 +59,8 @@ class OwnEvents(NamedTuple):
     """What the server was when it last accepted connections. It is None once an event or a job accounts for its end."""
     acquiring: bool = False
     """The last event is that of the leader lock, which its cycle acquired only after it had waited for other members."""
+    written_settings: Mapping[str, object] | None = None
+    """The settings that a rule of this agent last stored."""
 
 
 def observe(view: View) -> OwnEvents:
@@ -128,6 +131,8 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     """The events with the job that these effects begin, and with what they do at once."""
     events, vacancy = view.recall(OwnEvents), view.recall(Vacancy)
     job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
+    if write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
+        events = events._replace(written_settings=write.document)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
     if closed is not None and was_read(view) and (reason := _why_unfulfilled(view, closed)):
         asked = closed.request

@@ -6,7 +6,7 @@ decision.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, NamedTuple, TypeGuard, cast
+from typing import ClassVar, TypeGuard, cast
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
@@ -117,13 +117,6 @@ class ReinitRequest(MemberRequest):
     fulfilled_by = (Rebuild, Clone)
 
 
-class ConfigRequest(NamedTuple):
-    """The settings that this agent was last asked to store, and by whom."""
-
-    document: Mapping[str, object]
-    by: str
-
-
 @dataclass(frozen=True, slots=True)
 class MemberConfig:
     """The configuration of this host, as far as a decision needs it."""
@@ -191,7 +184,6 @@ class View:
     """What the members answered this leader, which cannot reach the DCS."""
     logical: LogicalResult | None = None
     """What the work on logical slots has found so far."""
-    config_request: ConfigRequest | None = None
     ended_requests: tuple[Event, ...] = ()
     """The requests that this agent has cancelled, replaced or dropped since the last cycle."""
     forgotten: frozenset[str] = frozenset()

@@ -154,7 +154,7 @@ def _store(services: SharedServices, cluster: Cluster, pair: Pair, command: Comm
     document = {**cluster.config, "pair": pair_setting.to_mapping(pair)}
     if not pair.is_primary:
         document.setdefault("standby_cluster", following.leader_section(pair))
-    written = services.store.change_config(cluster, document, Change.PROTOCOL, budget=_STORE_WITHIN)
+    written = services.store.change_config(cluster, document, Change.PROTOCOL, budget=_STORE_WITHIN, by=command.requested_by)
     if not isinstance(written, Applied):
         raise RequestRefused("the settings were changed at this moment", hint="Try again.")
     log.info("stored the record of the pair  term=%d step=%s by=%s", pair.term.number, pair.step, command.requested_by)

@@ -20,7 +20,7 @@ def patch(stored: str | None, body: dict[str, object], kept: dict[str, object] |
     if stored is not None:
         InprocStore(shared, "b", clock).put("config", stored, budget=Seconds(1))
     command = Command(all_handlers.read("PATCH", "/config", body)[0].operation, body, lambda reply: None)
-    reply, _ = change_settings.change(store, command, lambda section: (), lambda: Seconds(1), kept)
+    reply = change_settings.change(store, command, lambda section: (), lambda: Seconds(1), kept)
     return reply, shared.values().get("config")
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgctl.cli.context import local_user
 from pgctl.model import events, leader_change
 from pgctl.model.events import Event, Journal, LostWal, Refused
 from pgctl.model.history import SKIPPED_REASON
@@ -79,3 +80,9 @@ def test_a_point_in_time_recovery_is_one_change(prod):
     prod.put("history", [[1, 100, "before 2030-01-01"], [2, 200, "why", FAILOVER.at, "b"]])
     prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(FAILOVER._replace(restored_to="2030-01-01"))]})
     assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3]
+
+
+def test_edit_config_names_its_user(failed_over):
+    failed_over.run("edit-config", "--set", "ttl=77", "--force")
+    (change,) = (row for row in failed_over.rows("history", "--events") if row["what"] == "settings")
+    assert change["text"].endswith(f"-> 77. Requested by {local_user()}.")

@@ -12,12 +12,12 @@ from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
+from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteConfig, WriteJournal
 from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import ConfigRequest, JobState, MemberConfig, RestartRequest, View
+from pgctl.ha.types.view import JobState, MemberConfig, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events
+from pgctl.model import events, settings_events
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal, LostWal, Refused, Reported
 from pgctl.model.failover_request import FailoverRequest
@@ -261,17 +261,40 @@ def test_the_timeline_of_an_upgraded_leader_is_no_promotion() -> None:
     assert [event.what for event in news(seen)] == ["promotion"]
 
 
-def test_pause_and_settings_name_who_ordered_them_only_if_it_is_the_very_document() -> None:
+def test_the_leader_names_an_author_of_settings_only_if_it_wrote_them_itself() -> None:
     paused = {"ttl": 30, "pause": True}
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2, config=event_history.digest({"ttl": 20})))
     seen = view(known=known, config=paused, pause=True, memory=Memory().put(RecordedConfig(document={"ttl": 20})))
-    asked = replace(seen, config_request=ConfigRequest(paused, "alice"))
-    assert [(event.what, event.by, event.why) for event in news(asked)] == [
-        ("pause", "alice", ""),
-        ("settings", "alice", "ttl 20 -> 30"),
+    assert [(event.what, event.by, event.why) for event in news(seen)] == [
+        ("pause", "", ""),
+        ("settings", "", "ttl 20 -> 30"),
     ]
-    other = replace(seen, config_request=ConfigRequest({"ttl": 31}, "alice"))
-    assert [event.by for event in news(other)] == ["", ""]
+    for document, author in (paused, "the agent of b"), ({"ttl": 31}, ""):
+        memory = begun(seen, "", (WriteConfig(document, Revision(1)),), "")
+        assert news(replace(seen, memory=memory))[-1].by == author
+
+
+def test_a_second_change_of_settings_does_not_repeat_the_first() -> None:
+    known = LED
+    memory = Memory()
+    for ttl in 20, 30, 40:
+        (write,), memory = event_history.update(view(known=known, config={"ttl": ttl}, memory=memory), memory)
+        known = write.journal
+    assert known.events[-1].why == "ttl 30 -> 40"
+
+
+@pytest.mark.parametrize("leader_first", [True, False])
+def test_a_change_of_settings_is_one_event_with_its_author_whoever_records_it_first(leader_first) -> None:
+    before = view(known=written(view(config={"ttl": 20})), config={"ttl": 20})
+    document = {"ttl": 30, "pause": True}
+    _, memory = event_history.update(before, Memory())
+    seen = view(known=before.cluster.journal, config=document, pause=True, now=102, memory=memory)
+    journal = written(seen) if leader_first else seen.cluster.journal
+    at = events.stamp(AT + 101)
+    journal = settings_events.recorded(journal, before.cluster, document, at, "alice")
+    signed = (Event(at, "settings", by="alice", why="ttl 20 -> 30"), Event(at, "pause", by="alice"))
+    assert journal.events == (*before.cluster.journal.events, *signed)
+    assert event_history.update(after(seen, journal), memory)[0] == ()
 
 
 def test_members_come_and_go() -> None:
