@@ -17,8 +17,9 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model import event_text
-from pgctl.model.events import Event
+from pgctl.model import event_text, health
+from pgctl.model.events import STOPS, Event
+from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
@@ -101,7 +102,7 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     state = _with_record(state, _latest_record(known_records), now)
     state = _with_baseline(state, reading)
 
-    verdict = judge.judge(reading)
+    verdict = _verdict(reading)
     trend = _trend(verdict, state.record)
     state = _with_timers(state, verdict, trend, now)
 
@@ -266,6 +267,27 @@ def _cluster_is_new(reading: Reading) -> bool:
 
 
 # --- what has changed, and for how long -------------------------------------------------------------------------------
+
+
+def _verdict(reading: Reading) -> Verdict:
+    """Returns the verdict to report. Of a cluster that was stopped on purpose that is only its maintenance mode."""
+    verdict = judge.judge(reading)
+    if verdict.level is not Level.DOWN or not _was_stopped(reading):
+        return verdict
+    maintenance = (finding for finding in verdict.needs_person if finding.check == "maintenance")
+    risks = tuple(finding._replace(remedy=reading.command("start")) for finding in maintenance)
+    summary = "No writes: the cluster was shut down in maintenance mode."
+    return verdict._replace(level=Level.DEGRADED, summary=summary, problems=(), risks=risks)
+
+
+def _was_stopped(reading: Reading) -> bool:
+    """Returns whether an operator has shut down the last leader's server in maintenance mode, as `pgctl stop` does."""
+    cluster = reading.cluster
+    leader = cluster.member(health.last_leader(cluster)) if cluster is not None and cluster.settings.pause else None
+    if leader is None or leader.state == State.RUNNING or not leader.recent_events:
+        return False
+    last = leader.recent_events[-1]
+    return last.what in STOPS and last.noticed and not last.rule
 
 
 def _finding_keys(verdict: Verdict) -> frozenset[str]:

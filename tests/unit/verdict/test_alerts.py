@@ -3,7 +3,7 @@
 import json
 from functools import cache
 
-from pgctl.model.events import Event, Refused
+from pgctl.model.events import Event, Refused, Reported
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import alerts
 from pgctl.verdict.alerts import Alerting
@@ -193,3 +193,17 @@ def test_an_alert_that_becomes_due_does_not_take_the_level_of_a_moment():
     members = Members()
     restarting = site.changed(STOPPED, "a", state="restarting")
     assert members.live(20, STOPPED) + members.live(5, restarting) + members.live(30, STOPPED) == [("a", "degraded")]
+
+
+def test_a_cluster_that_an_operator_has_stopped_is_no_error_and_one_that_has_crashed_in_maintenance_is():
+    def down(*of_leader):
+        cluster = LEADERLESS._replace(settings=LEADERLESS.settings._replace(pause=True))
+        cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported("a")))
+        for name in "abc":
+            cluster = site.changed(cluster, name, state="stopped")
+        return site.changed(cluster, "a", recent_events=of_leader)
+
+    members = Members()
+    assert members.live(60, down(Event(site.at(1), "demotion", "a", noticed=True))) == [("a", "degraded")]
+    assert "pgctl start" in members.texts[0] and "error" not in members.texts[0].lower()
+    assert Members().live(60, down()) == [("a", "down")]
