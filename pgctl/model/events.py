@@ -103,7 +103,7 @@ class Event(NamedTuple):
     waited: Refused | None = None
     """The part of `refused` that came after `at`: commits waited for synchronous standbys to connect."""
     noticed: bool = False
-    """No agent did this, or remembers it. `at` is when one found the result."""
+    """No rule did this, or no agent remembers it. `at` is when one found the result."""
     standby_cluster: bool = False
     """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
 

@@ -20,7 +20,7 @@ INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 UNKNOWN = "unknown"
 DRIFT = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
-_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent"}
+_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent", "lead"}
 
 _STOP_REASONS = {
     "follow.10 restored.10 upgrade.10": "it accepted writes while another member was the leader",

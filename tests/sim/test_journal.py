@@ -1,5 +1,8 @@
 """What the event history says after plain faults and routine work, and that its invariants find a false statement."""
 
+import re
+from dataclasses import replace
+
 import pytest
 
 from pgctl.ha.reporting import downtime, own_events
@@ -41,6 +44,11 @@ def test_routine_work_is_quiet(work, mode):
 def test_a_rebooted_standby_says_why_it_stopped():
     text = played(only("reboot", Mode.SYNCHRONOUS, member=SYNCHRONOUS), "routine work is quiet")
     assert "was stopped because its agent was shutting down" in text
+
+
+def test_a_long_wait_for_the_only_standby_is_downtime():
+    text = played(replace(only("reboot", Mode.STRICT, lasts=20.0), members=("a", "b")), "told downtimes are true")
+    assert re.search(r"The primary moved .* Writes paused for (about )?\d\d s", text)
 
 
 UNSENT = (Act(6.0, "cut link", "b", 5.0, "a"), Act(6.0, "cut link", "b", 5.0, "c"), Act(8.0, "lose host", "b", 45.0))

@@ -117,7 +117,7 @@ def leading(view: ReadView) -> Plan:
         *reported,
         *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
-    expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).held is not None
+    expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).measures_wait
     is_unsettled = sync.pending or sync.awaits or expects_standby or first_checkpoint.is_outstanding(view)
     watch = synchronous and not is_unsettled and only_positions(effects)
     wake_in = WATCH_EVERY if synchronous and not watch else None

@@ -190,7 +190,7 @@ def _member_events(view: View, cluster: Cluster) -> list[Event]:
 
 
 def _with_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
-    """Completes an own promotion that was recorded while its commits still waited for standbys."""
+    """Completes an own event that was recorded while its commits still waited for standbys."""
     own = {(each.member, each.at, each.what): each for each in view.recall(OwnEvents).recent_events}
     for event in known:
         latest = own.get((event.member, event.at, event.what), event) if event.waited else event

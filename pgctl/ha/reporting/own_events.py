@@ -28,7 +28,7 @@ from pgctl.primitives.units import Instant
 LONGEST = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
 _HELD_FOR = 5.0
-"""The event of a new primary waits so many seconds for commits to work. After that its downtime is only a lower bound."""
+"""The event of a start waits so many seconds for commits to work. Then it is recorded, and completed when they do."""
 
 
 class OpenEvent(NamedTuple):
@@ -49,6 +49,10 @@ class HeldEvent(NamedTuple):
     waited_until: Instant
     """Commits were last seen to wait then."""
 
+    @property
+    def is_overdue(self) -> bool:
+        return self.waited_until - self.started_at >= _HELD_FOR
+
 
 class OwnEvents(NamedTuple):
     open_event: OpenEvent | None = None
@@ -61,6 +65,11 @@ class OwnEvents(NamedTuple):
     """The last event is that of the leader lock, which its cycle acquired only after it had waited for other members."""
     written_settings: Mapping[str, object] | None = None
     """The settings that a rule of this agent last stored."""
+
+    @property
+    def measures_wait(self) -> bool:
+        """Whether frequent probes would make a downtime exact."""
+        return self.held is not None and not self.held.is_overdue
 
 
 def observe(view: View) -> OwnEvents:
@@ -263,15 +272,16 @@ def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
     """Records the held event once commits work, with the time that they have waited."""
     seen_at = downtime.seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
+    was_overdue = held.is_overdue
     if commits_wait:
         held = held._replace(waited_until=seen_at)
-        if view.running is None and seen_at - held.started_at < _HELD_FOR:
-            return events._replace(held=held)
+    events = events._replace(held=held if commits_wait and view.running is None else None)
+    if events.held is not None and held.is_overdue == was_overdue:
+        return events
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
     longest = round(seen_at - held.started_at, 3) if commits_work else None
     event = _with_wait(held.event, Refused(round(held.waited_until - held.started_at, 3), longest))
-    events = events._replace(held=None)
-    if event.what not in LEADER_CHANGES:
+    if event.what not in LEADER_CHANGES and not was_overdue:
         return _add(events, event)
     completed = (event if (each.at, each.what) == (event.at, event.what) else each for each in events.recent_events)
     return events._replace(recent_events=tuple(completed))

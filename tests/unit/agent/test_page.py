@@ -74,7 +74,9 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
     assert page.evaluate("document.querySelector('link').href") != icon
     shown = page.evaluate(TEXT)
     assert (
-        "b is unreachable" in shown and "a or c can take over within" in shown and "c was lost, so b was promoted" in shown
+        "b is unreachable" in shown
+        and "a or c can take over within" in shown
+        and "c lost the leader lock, so b was promoted" in shown
     )
     assert page.errors == []
     agent.server.stop()
