@@ -62,7 +62,10 @@ def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> F
     finding = Finding(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
     job = (reading.by_name[name].report.job if name in reading.by_name else None) or JobProgress()
     is_retry = job.for_s < STALLED_AFTER and _failure(cluster, reading, name) is not None
-    if not job.progress or is_retry or _is_in_service(cluster.member(name)):
+    member = cluster.member(name)
+    if member is not None and member.state == State.RESTORED and _failure(cluster, reading, name) is None:
+        finding = finding._replace(severity=Severity.WARNING)  # an operator has asked for that
+    if not job.progress or is_retry or _is_in_service(member):
         return finding._replace(cause=_cause(cluster, reading, name))
     idle = job.idle_s
     cause = f"{job.name}, for {show_duration(job.for_s)}: {quoting.clean(job.progress)}"

@@ -4,6 +4,7 @@ import json
 from functools import cache
 
 from pgctl.model.events import Event, Refused, Reported
+from pgctl.model.member import Tags
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import alerts
 from pgctl.verdict.alerts import Alerting
@@ -207,3 +208,12 @@ def test_a_cluster_that_an_operator_has_stopped_is_no_error_and_one_that_has_cra
     assert members.live(60, down(Event(site.at(1), "demotion", "a", noticed=True))) == [("a", "degraded")]
     assert "pgctl start" in members.texts[0] and "error" not in members.texts[0].lower()
     assert Members().live(60, down()) == [("a", "down")]
+
+
+def test_a_member_that_was_recovered_to_get_a_table_back_is_no_error():
+    for names in "ab", "abc":
+        cluster = site.cluster(*names, leader="a", journal=healthy().journal)
+        members = Members()
+        restored = site.changed(cluster, "b", state="restored", replication_state=None, tags=Tags(nofailover=True))
+        assert members.live(60, restored) == [("a", "degraded")]
+        assert "error:" not in members.texts[0], members.texts[0]
