@@ -258,7 +258,7 @@ def _requester(event: Event) -> str | None:
 
 def _downtime(event: Event) -> str | None:
     """Returns how long writes paused. Only a change of primary says that this is unknown."""
-    if event.refused is not None:
+    if event.refused is not None and event.refused.is_known:
         return f"Writes paused for {_span(event.refused)}."
     interrupts = event.what in leader_change.INTERRUPTS_WRITES and not event.failed
     return "It is not known how long writes paused." if interrupts else None

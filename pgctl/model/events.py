@@ -46,6 +46,11 @@ class Refused(NamedTuple):
     most: float | None
     """None if it is unknown when the refusal began."""
 
+    @property
+    def is_known(self) -> bool:
+        """Whether either bound says anything."""
+        return self.least > 0 or self.most is not None
+
 
 class LostWal(NamedTuple):
     """WAL that only a former leader had, and that was given up for the next leader's.

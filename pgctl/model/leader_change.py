@@ -117,7 +117,7 @@ def cause(journal: Journal, event: Event) -> str:
 
 def downtime(refused: Refused | None) -> str:
     """Returns the write downtime in short: `0.4s`, `18s to 19s` or `15s or more`."""
-    if refused is None:
+    if refused is None or not refused.is_known:
         return UNKNOWN
     if refused.most is None:
         return f"{show_duration(refused.least, compact=True)} or more"

@@ -102,6 +102,8 @@ def test_a_standby_cluster_lives_takes_over_and_steps_back(pair: tuple[Cluster, 
     standby.wait_healthy()
     assert standby.leader() == other
     assert {name: standby.query(name, STARTED) for name in standby.names} == before
+    row = f"switchover {first} -> {other}: requested by"
+    standby.wait("the summary has it", lambda: row in standby.pgctl("history", "--summary", "-f", "tsv").stdout)
     tell(main, "pg1", "switched")
     hears(standby, "switched")
     assert main.query("pg1", SENDERS) == [(other,)]

@@ -56,7 +56,7 @@ def leader_changes(history: History, journal: Journal) -> list[Event]:
     changes: list[Event] = []
     for event in sorted(journal.events, key=time_of):
         if event.standby_cluster and event.source not in ("", event.target):
-            changes.append(event._replace(what=event.request or "failover"))
+            changes.append(event._replace(what=event.request or ("lead" if event.noticed else "failover")))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
             changes.append(event)
     told = {event.timeline for event in changes if not event.standby_cluster}

@@ -34,6 +34,8 @@ PLAIN_FAULTS = {
 }
 """A fault of the leader → what the history must name in the end, if nothing else has happened."""
 STANDSTILLS = frozenset({"freeze agent", "freeze guards", "freeze machine"})
+STOPPED_BY = ("Stop", "StartPrimary")
+"""Jobs during which an agent ends its server. It may kill one that recovers from a crash."""
 JOBS = {
     "start": ("StartPrimary", "StartStandby"),
     "restart": ("Restart",),
@@ -191,7 +193,7 @@ def causes_are_true(record: Record) -> Seen:
             continue
         since = max((began.at for began in _of(record, WritesBegan, former) if began.at < opening.at), default=led[0])
         ends = [end.how for end in _of(record, WritesEnded, former) if since <= end.at <= opening.at + CLOSE]
-        stops = [job for job in _of(record, JobStarted, former) if since <= job.at <= opening.at and job.job == "Stop"]
+        stops = [job for job in _of(record, JobStarted, former) if since <= job.at <= opening.at and job.job in STOPPED_BY]
         claims = {
             rf"{former}('s host)? was lost": any(since <= lost.at <= opening.at for lost in _of(record, HostLost, former)),
             rf"server on {former} was stopped": bool(stops or set(ends) - {"lost"}),
