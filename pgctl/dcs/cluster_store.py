@@ -11,7 +11,7 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import access_grants, backup, config_owners, events, join_tokens
+from pgctl.model import access_grants, backup, config_owners, events, join_tokens, settings_events
 from pgctl.model import settings as settings_table
 from pgctl.model.access_grants import Grant
 from pgctl.model.backup import BackupState
@@ -170,8 +170,6 @@ class ClusterStore:
 
     def _record_change(self, before: Cluster, document: Mapping[str, object], at: str, by: str, deadline: Instant) -> None:
         """Adds a change of the settings to the event history, which the leader may be writing at the same time."""
-        from pgctl.model import settings_events  # noqa: PLC0415 - `list` does without hashlib
-
         clock = self._store.clock
         stored = cluster_documents.read_config(self.config_text(document)) or {}
         while (left := deadline - clock.now()) > 0:
