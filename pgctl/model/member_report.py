@@ -115,6 +115,8 @@ class MemberReport(NamedTuple):
     """The release of pgctl that a new agent would run on this host."""
     new_binaries: bool | None = None
     """An update has replaced the program that its server runs."""
+    replaced_proxies: tuple[str, ...] | None = None
+    """The proxies on its host whose program an update has replaced, such as `pgbouncer`."""
     unlogged_tables: tuple[str, ...] | None = None
     """Some of them. A promotion empties them."""
     hazard: str | None = None

@@ -1,9 +1,18 @@
 """Which agents and servers still run what an update has replaced. Pure."""
 
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 import pgctl
 from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.units import show_list
+
+_RENEWALS = {
+    "haproxy": ("reload", "Sessions continue, and new ones get the new program"),
+    "keepalived": ("restart", "If that host has the virtual address, the sessions through it may end"),
+    "pgbouncer": ("restart", "The sessions through that pooler end, and it takes no new ones for up to 10 s"),
+}
+"""How each proxy gets its installed program, and what that costs clients."""
 
 
 class AgentRelease(NamedTuple):
@@ -32,3 +41,13 @@ class AgentRelease(NamedTuple):
 def agent(answer: PeerStatus) -> AgentRelease:
     """It is empty for Patroni, and for an agent that did not answer."""
     return AgentRelease(answer.report.pgctl_version or "", answer.report.installed or "")
+
+
+def proxies(answers: Collection[PeerStatus]) -> Iterator[tuple[str, str]]:
+    """Yields the problem and the fix for each kind of proxy that an update has replaced. The operator chooses the time."""
+    for program, (verb, cost) in _RENEWALS.items():
+        if names := sorted(each.name for each in answers if program in (each.report.replaced_proxies or ())):
+            yield (
+                f"{program} on {show_list(names)} still runs a binary that an update has replaced",
+                f"run `systemctl {verb} pgctl-{program}` there, on one host at a time. {cost}",
+            )

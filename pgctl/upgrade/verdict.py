@@ -34,6 +34,11 @@ def _servers(reading: Reading) -> Iterator[Finding]:
         )
 
 
+def _proxies(reading: Reading) -> Iterator[Finding]:
+    for problem, remedy in outdated.proxies(reading.answers):
+        yield Finding(problem, "its program was installed after it had started", remedy)
+
+
 def _still_running(program: str, names: Sequence[str]) -> str:
     """Returns "the agent of db1 still runs", or its plural."""
     if len(names) == 1:
@@ -44,7 +49,7 @@ def _still_running(program: str, names: Sequence[str]) -> str:
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if reading.cluster is not None and (note := upgrade_status.note(reading.cluster)) is not None:
         yield "Upgrade", note
-    for finding in (*_agents(reading), *_servers(reading)):
+    for finding in (*_agents(reading), *_servers(reading), *_proxies(reading)):
         yield "Update", f"{finding.problem}: {finding.remedy}"
     if reading.cluster is not None and behaviours.pending(reading.cluster.settings):
         yield "Update", f"changes to the proxies wait for your consent: {reading.command('upgrade')}"
@@ -57,6 +62,7 @@ EXTENSION = Extension(
             "outdated-agent", Severity.WARNING, "It lacks the fixes of the later release.", _agents, after="agent-version"
         ),
         Check("outdated-server", Severity.WARNING, _CANNOT_LOAD, _servers, after="server-version"),
+        Check("outdated-proxy", Severity.WARNING, "It lacks the fixes of the update.", _proxies, after="server-version"),
     ),
     _lines,
 )

@@ -272,6 +272,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "parameters": (host(server_parameters={"db1": {"work_mem": ("64MB", True)}, "db2": {"work_mem": ("4MB", False)}}),),
     "server-version": (read(body={name: {"server_version": 170006 if name == "db3" else 170005} for name in NAMES}),),
+    "outdated-proxy": (on("db3", replaced_proxies=["pgbouncer"]),),
     "outdated-server": (on("db3", new_binaries=True),),
     "agent-version": (
         read(

@@ -19,7 +19,10 @@ class Updates(Collector):
     def collect(self, view: View, _is_requested: bool) -> None:
         postmaster = view.server.postmaster
         is_replaced = postmaster is not None and updates.is_replaced(postmaster.pid)
-        self._publish(view, MemberReport(installed=updates.installed_version(), new_binaries=is_replaced))
+        proxies = updates.replaced_proxies(self._services.clock.wall()) if view.settings.proxy else None
+        self._publish(
+            view, MemberReport(installed=updates.installed_version(), new_binaries=is_replaced, replaced_proxies=proxies)
+        )
 
 
 class ConfigurationFiles(Collector):

@@ -1,12 +1,18 @@
-"""Tells what a package update has replaced under the running agent and its server."""
+"""Tells what a package update has replaced under the running agent, its server and its proxies."""
 
 import os
 import re
+import shutil
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 
 import pgctl
+from pgctl.agent.fencing import signals
+
+_UNITS = Path("/sys/fs/cgroup/system.slice")
+_PROXIES = {"haproxy": max, "keepalived": min, "pgbouncer": min}
+"""Which of a unit's processes counts, by its start. A reload gives HAProxy a new worker from the installed program."""
 
 
 def installed_version(package: str = pgctl.__file__) -> str:
@@ -30,3 +36,20 @@ def is_replaced(pid: int) -> bool:
         return os.readlink(f"/proc/{pid}/exe").endswith(" (deleted)")
     except OSError:
         return False
+
+
+def replaced_proxies(now: float, units: Path = _UNITS, path: str = "/usr/sbin:/usr/bin") -> tuple[str, ...]:
+    """Returns the running proxies whose program was installed after they had started.
+
+    HAProxy and keepalived have privileges, so the agent may not see which file they run.
+    """
+    replaced = []
+    for name, choose in _PROXIES.items():
+        with suppress(OSError):
+            pids = (units / f"pgctl-{name}.service/cgroup.procs").read_text().split()
+            starts = [begun / 10**9 for pid in pids if (begun := signals.begun(int(pid)))]
+            booted_at = now - float(Path("/proc/uptime").read_text().split()[0])
+            program = shutil.which(name, path=path)
+            if starts and program and booted_at + choose(starts) < os.stat(program).st_ctime <= now:
+                replaced.append(name)
+    return tuple(replaced)

@@ -236,10 +236,13 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
     context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))
     context.print_message(*proxies.describe_pooler_users(context, cluster))
+    old_proxies = proxies.describe_outdated(context, cluster)
+    context.warn(*old_proxies)
     has_restarts = not done or bool(etcd.waiting(etcd_hosts))
     changes = behaviours.pending(cluster.settings)
     if not has_restarts and not changes:
-        context.print_message("Nothing to do: every server runs what is installed.")
+        left = "Only the proxies are left" if old_proxies else "Nothing to do"
+        context.print_message(f"{left}: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
     expected = minor.of_plan(cluster, plan, installed)
     expected = expected._replace(steps=(*expected.steps, *etcd.steps(etcd_hosts)))

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.session import Login, Session, SqlError
@@ -11,8 +12,10 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
 from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import show_list
+from pgctl.rest import schema
 from pgctl.setup.cli import proxy_members
 from pgctl.setup.proxy.behaviours import Behaviour
+from pgctl.upgrade import outdated
 
 _CONSOLE = "pgbouncer"
 _ANSWER_WITHIN = 5.0
@@ -41,6 +44,12 @@ def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[st
         "These use the pooler now, or did recently:" if listed else "No application uses the pooler now.",
         *listed,
     )
+
+
+def describe_outdated(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
+    """Asks the members which proxies an update has replaced, and returns how to restart each, and at what cost."""
+    answers = member_operations.ask_cluster(context, cluster, schema.DETAILED) if cluster.settings.proxy else {}
+    return tuple(f"{problem}: {remedy}" for problem, remedy in outdated.proxies(answers.values()))
 
 
 def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]]:

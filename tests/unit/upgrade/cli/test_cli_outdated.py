@@ -1,7 +1,9 @@
 """After a package update: status names what still runs the former release, and upgrade restarts it."""
 
+import os
 import shutil
 import subprocess
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -126,3 +128,21 @@ def test_a_replaced_program_is_noticed(tmp_path: Path) -> None:
         assert not updates.is_replaced(running.pid)
         new.replace(program)
         assert updates.is_replaced(running.pid)
+
+
+def test_a_replaced_proxy_is_named_with_the_cost_of_its_restart(prod: FakeCluster) -> None:
+    prod.put("config", prod.get("config") | {"proxy": {"hosts": {"a": "127.0.0.1"}}})
+    installed(prod)
+    reports(prod, "a", version=pgctl.__version__, replaced_proxies=["haproxy"])
+    for words in (("status",), ("upgrade", "--check")):
+        result = prod.run(*words)
+        said = " ".join((result.stdout + result.stderr).split())
+        assert "`systemctl reload pgctl-haproxy`" in said and "Sessions continue" in said and "Nothing to do" not in said
+
+
+def test_a_proxy_is_replaced_if_its_program_is_younger_than_its_process(tmp_path: Path) -> None:
+    (unit := tmp_path / "pgctl-pgbouncer.service").mkdir()
+    (unit / "cgroup.procs").write_text(f"{os.getpid()}\n")
+    (tmp_path / "pgbouncer").touch(0o755)
+    assert updates.replaced_proxies(time.time(), tmp_path, str(tmp_path)) == ("pgbouncer",)
+    assert updates.replaced_proxies(time.time() + 30 * 86400, tmp_path, str(tmp_path)) == (), "installed a month before"
