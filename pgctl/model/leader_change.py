@@ -23,7 +23,8 @@ DRIFT = 2.0
 _NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent", "lead"}
 
 _STOP_REASONS = {
-    "follow.10 restored.10 upgrade.10": "it accepted writes while another member was the leader",
+    "follow.10 restored.10": "it accepted writes while another member was the leader",
+    "upgrade.10": "the cluster continued with another major version",
     "alien.05": "it accepted writes with the data of another cluster",
     "lead.05": "the cluster at the other site was promoted",
     "job.52": "a switchover to the cluster at the other site was requested",
