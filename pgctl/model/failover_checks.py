@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, hazards, health, request_conflicts, sites, sync_candidate, sync_eligibility
+from pgctl.model import agent_links, election, hazards, health, request_conflicts, sites, sync_candidate, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -26,6 +26,7 @@ class Rejection:
     hint: str = ""
     own_text: str = ""
     """What pgctl's own command and page say instead of `text`, which is Patroni's."""
+    rests_on_answers: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +110,8 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
     assume = Assume.NOTHING
     if statuses is None:
         statuses, assume = {member.name: election.stored_status(member) for member in case.others}, Assume.RETURNS
+    elif final and case.request.switchover:
+        statuses = _as_the_leader_hears(case.cluster, statuses)
     held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
     held = held._replace(made_synchronous=not case.patroni_leads and sync_candidate.pending(case.cluster, case.request))
     if not final and held.cluster.leader is None:
@@ -118,7 +121,17 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
     if not election.eligible(held, members, assume):
         reasons = election.explain(held, members, assume) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
-        yield Rejection(412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible")
+        yield Rejection(
+            412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible", rests_on_answers=True
+        )
+
+
+def _as_the_leader_hears(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
+    """Returns the answers without those that the leader would not get, because it decides on a switchover."""
+    heard = dict(statuses)
+    for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses):
+        heard[agent.name] = PeerStatus(agent.name, False, problem=f"the leader gets no answer from {agent.address}")
+    return heard
 
 
 def _leader_is(case: _Case) -> str:

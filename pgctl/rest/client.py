@@ -75,6 +75,11 @@ class ApiCall:
         return self.method == "GET" and (self.path or schema.STATUS).partition("?")[0] == schema.STATUS
 
     @property
+    def address(self) -> str:
+        """The host and port, for messages."""
+        return self.api_url.partition("://")[2].partition("/")[0].rpartition("@")[2]
+
+    @property
     def url(self) -> str:
         return self.api_url if self.path is None else schema.endpoint(self.api_url, self.path)
 
@@ -389,7 +394,7 @@ def _expired(certfile: str, clock: Clock) -> str | None:
 
 
 def _silent(call: ApiCall, budget: Seconds) -> CallResult:
-    return CallResult(call, problem=f"no answer within {budget:.1f} s", unknown=call.method != "GET")
+    return CallResult(call, problem=f"no answer within {budget:.1f} s from {call.address}", unknown=call.method != "GET")
 
 
 def _status(answer: CallResult) -> PeerStatus:

@@ -4,7 +4,7 @@ import json
 import shlex
 from collections.abc import Iterator
 
-from pgctl.model import error_messages
+from pgctl.model import agent_links, error_messages
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
 from pgctl.model.member_report import MemberReport
@@ -19,8 +19,6 @@ _NEEDED = {"max_wal_senders": 2, "max_replication_slots": 1}
 """How many must be free for a clone, which streams WAL beside the files, through a temporary slot."""
 _NEARLY = 0.8
 """The fraction of max_slot_wal_keep_size from which a slot is about to be lost."""
-_NOTICED_WITHIN = 10.0
-"""Seconds within which an agent notices that another one answers again."""
 _WHO_USES = {
     "max_wal_senders": "SELECT pid, usename, application_name, client_addr, state FROM pg_stat_replication",
     "max_replication_slots": "SELECT slot_name, slot_type, active FROM pg_replication_slots",
@@ -174,9 +172,8 @@ def unreached_agents(reading: Reading) -> Iterator[Finding]:
     """Reports the agents that answer the caller, and that other members cannot reach."""
     by_target: dict[str, dict[str, UnreachedAgent]] = {}
     for answer in reading.answers:
-        for agent in answer.report.unreached_agents or ():
-            if _was_running(reading, agent):
-                by_target.setdefault(agent.name, {})[answer.name] = agent
+        for agent in agent_links.unreached_by(answer.name, reading.cluster, reading.by_name) if reading.cluster else ():
+            by_target.setdefault(agent.name, {})[answer.name] = agent
     for name, by_observer in by_target.items():
         address = next(iter(by_observer.values())).address
         yield Finding(
@@ -186,15 +183,3 @@ def unreached_agents(reading: Reading) -> Iterator[Finding]:
             f"restapi.connect_address of {name}",
             name,
         )
-
-
-def _was_running(reading: Reading, agent: UnreachedAgent) -> bool:
-    """Returns whether that agent is known to have run when it was not reached, so that no restart explains it."""
-    own = reading.by_name.get(agent.name)
-    if reading.cluster is None or own is None or not own.answered:
-        return False
-    uptime = own.report.agent_uptime_s
-    if uptime is None:  # the key of an agent that does not run would have expired, and the observer would know
-        settings = reading.cluster.settings
-        return agent.for_s > settings.ttl + settings.loop_wait
-    return uptime >= _NOTICED_WITHIN

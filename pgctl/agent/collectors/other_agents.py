@@ -36,7 +36,7 @@ class OtherAgents(Collector):
         results = self._services.client.call_all(calls, budget=_WITHIN)
         problems = {call: result.problem for call, result in zip(calls, results, strict=True) if result.response is None}
         unreached = tuple(
-            UnreachedAgent(call.name, _address(call.api_url), problem, round(now - self._failing_since[call]))
+            UnreachedAgent(call.name, call.address, problem, round(now - self._failing_since[call]))
             for call, problem in problems.items()
             if call in self._failing_since
         )
@@ -44,8 +44,3 @@ class OtherAgents(Collector):
         uptime = round(now - self._started_at)
         self._publish(view, MemberReport(unreached_agents=unreached if view.cluster else None, agent_uptime_s=uptime))
         return SOON if problems else None
-
-
-def _address(api_url: str) -> str:
-    """Returns the host and port of any text, without a login."""
-    return api_url.partition("://")[2].partition("/")[0].rpartition("@")[2]

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import datetime
 
 from pgctl.agent.shared.command_queue import Reply
@@ -12,6 +13,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import MemberClient
 
@@ -46,4 +48,8 @@ def refusal(
     if not problems:
         return None
     log.info("refused: %s", "; ".join(f"{each.text} {each.hint}".strip() for each in problems))
-    return Reply(problems[0].status, problems[0].text)
+    first = problems[0]
+    if not first.rests_on_answers:
+        return Reply(first.status, first.text)
+    # The client may reach a member that this agent does not. The body stays Patroni's, so the reason is in a header.
+    return replace(Reply.of_error(first.status, PgctlError(first.text, hint=first.hint)), body=first.text)

@@ -224,7 +224,7 @@ def run(
         detail = "the agent did not answer; `pgctl list` shows what is scheduled"
         return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
     if sent.refusal is not None:
-        return SwitchoverResult(ExitCode.FAILED, "refused", sent.refusal.text)
+        return SwitchoverResult(ExitCode.FAILED, "refused", _with_reason(sent.refusal))
     if request.scheduled_at is not None:
         return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(request.scheduled_at)}")
     if not wait:
@@ -346,12 +346,18 @@ def _follow(
         context.wait_for_change(now, context.time_left(deadline, poll))
 
 
+def _with_reason(refusal: MemberResult) -> str:
+    """Returns the text of a refusal, and what the agent has said beside it."""
+    hint = refusal.failure.hint
+    return refusal.text if hint in refusal.text else f"{refusal.text}. {refusal.member} says: {hint}"
+
+
 def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -> str:
     """The leader's reason. It answers a cycle after the DCS shows the end; after a long step only its event has it."""
     answer = sent.wait_for_result(_REASON_WITHIN)
     said = "" if answer is None or answer.answer is ApiAnswer.STATUS_UNKNOWN else answer.text
     if sent.refusal is not None and said:
-        return said
+        return _with_reason(sent.refusal)
     context = following.context
     now = following.cluster
     with suppress(StoreUnreachable):
