@@ -55,7 +55,7 @@ EVENTS = (
     event("demotion", rule="lead.70", poolers="192.0.2.1:6432 paused", by=_ALICE),
     event("demotion", rule="lead.70", disconnected="the logical consumer of the slot feed"),
     *stops("demotion", "lead.20", "cut.20", "lead.07", "lead.15", "lead.25", "follow.10", "alien.05", "race.15", "race.17"),
-    *stops("demotion", "lead.55", "upgrade.07", "lead.05", "job.52"),
+    *stops("demotion", "lead.55", "upgrade.07", "upgrade.10", "lead.05", "job.52"),
     event(
         "cancelled",
         request="restart",
