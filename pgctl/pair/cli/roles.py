@@ -169,7 +169,8 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
 def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
     """Warns if this cluster would have to wait for its partner after an outage."""
     pair = cluster.settings.pair
-    if pair is not None and readiness.restart_would_wait(pair, read_link(context, cluster, pair)):
+    link = None if pair is None else read_link(context, cluster, pair)
+    if pair is not None and readiness.restart_would_wait(pair, link) and not readiness.partner_was_promoted(cluster, link):
         context.warn(readiness.describe_waiting_restart(cluster.scope, pair))
 
 
