@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.backup import continuity
 from pgctl.backup.continuity import Continuity, Range, Wal
-from pgctl.backup.inventory import Ask, Inventory, Known
+from pgctl.backup.inventory import Ask, Inventory, Known, read_top
 from pgctl.backup.repository import STANZA
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import directory_of
@@ -47,6 +47,8 @@ _CAUSES = (
      "Check the user in the URL, and add the public key to that user's authorized_keys."),
     ("timeout (after|during)|unable to connect|unable to get address|handshake failed", "the repository does not answer",
      "Check its address."),
+    (r"info exists but|directory not empty on|missing file '[^']*/archive\.info'", "files of the repository are missing",
+     "If they are lost, move the rest aside or name another path, and run `pgctl backup enable`."),
     (_DAMAGED, "the backup is damaged", "Use another one."),
     ("(?i)permission denied", "the repository may not be written",
      "Give it to the user who runs PostgreSQL, on every host, or to the user in its URL."),
@@ -119,6 +121,16 @@ def read_archives(ask: Ask) -> tuple[Archive, ...]:
             raise foreign(f"it has the stanza {stanza.get('name')}")
         archives = [_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
     return tuple(archives)
+
+
+def without_deleted(ask: Ask, archive: Archive) -> Archive:
+    """Leaves out each backup whose directory is gone, or that of its full backup. Raises ServerError.
+
+    pgBackRest lists those until it takes the next backup. The label of a later backup begins with that of its full one.
+    """
+    present = read_top(ask, f"backup/{STANZA}")
+    kept = (each for each in archive.stored if {each.backup.label, each.backup.label.partition("_")[0]} <= present)
+    return archive._replace(stored=tuple(kept))
 
 
 def foreign(evidence: str) -> ServerError:

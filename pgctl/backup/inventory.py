@@ -36,7 +36,7 @@ def _list_path(ask: Ask, path: str) -> dict[str, float]:
 
 
 def read_top(ask: Ask, path: str) -> frozenset[str]:
-    """Lists an archive's records, history files and directories of segments, but no segment. Raises ServerError."""
+    """Lists one level, such as an archive's records, history files and directories of segments. Raises ServerError."""
     return frozenset(_list_path(ask, path))
 
 

@@ -71,6 +71,15 @@ def test_an_emptied_repository_is_not_called_restorable_and_the_advised_command_
     cluster = build(nodes=1, settings=settings()).start()
     backup(cluster, "enable", near, *passphrase)
     backup(cluster, "enable", "--second", far, *passphrase)
+    (first,) = near.glob("backup/pgctl/*F")
+    shutil.rmtree(first)
+    assert first.name not in cluster.pgctl("backup", "list", timeout=LONG).stdout, "pgBackRest still lists it"
+
+    def is_replaced():
+        state = cluster.read().backup.first
+        return state.last_backup is not None and state.last_backup.label != first.name and state.running is None
+
+    cluster.wait("another backup has taken its place", is_replaced, LONG)
     for directory in (*near.iterdir(), *far.iterdir()):
         directory.rename(near.with_name(f"lost-{directory.parent.name}-{directory.name}"))
     cluster.query(cluster.leader(), "CREATE TABLE t (id int)")

@@ -69,6 +69,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         digest = tool.repository.digest
         tool.write_files()
         archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+        archive = contents.without_deleted(tool.ask, archive)
         inventory = handle.survey.read(tool.ask, digest, archive)
         if not history_record.is_settled(handle, view, tool, archive, inventory.top):
             history_record.claim(handle, tool, archive)

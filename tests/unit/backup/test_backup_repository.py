@@ -214,3 +214,8 @@ def test_other_data_than_those_asked_for_are_noticed():
     assert origin.mismatch(latest, "7", None) is None
     assert "system identifier is 8" in origin.mismatch(latest, "8", None)
     assert "with --to 1970-01-01T00:05:00+00:00" in origin.mismatch(latest, "7", earlier.options)
+
+
+def test_a_repository_that_is_half_gone_has_a_way_out():
+    for said in ("archive.info exists but backup.info is missing", "unable to open missing file '/backup/archive.info'"):
+        assert "move the rest aside" in contents.failure([f"ERROR: [055]: {said}"]).hint

@@ -59,6 +59,6 @@ def test_an_archive_command_that_is_about_to_be_loaded_is_no_problem(handle, mon
     monkeypatch.setattr(pgbackrest, "switch_wal", Mock())
     for name in ("kinds", "own_archive", "history_record", "Histories"):
         monkeypatch.setattr(repository_checks, name, Mock())
-    monkeypatch.setattr(repository_checks.contents, "judge", lambda *_: None)
+    monkeypatch.setattr(repository_checks, "contents", Mock(judge=lambda *_: None))
     state, _ = repository_checks.check(handle, handle.view())
     assert ("archive_command is not" in state.archiving_error) == is_reported
