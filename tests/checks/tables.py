@@ -188,6 +188,7 @@ class Pure:
 
 
 _VALUES = (
+    "__future__",
     "abc",
     "base64",
     "bisect",
@@ -239,10 +240,18 @@ PURE = (
         ("pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units", "pgctl.primitives.quoting"),
         _VALUES,
     ),
+    Pure(("verdict/availability.py",), ("pgctl.model", "pgctl.primitives.units"), _VALUES),
     *(
         Pure(
             (f"{name}/rules/*",),
-            (f"pgctl.{name}.rules", "pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units"),
+            (
+                f"pgctl.{name}.rules",
+                "pgctl.ha",
+                "pgctl.model",
+                "pgctl.verdict.availability",
+                "pgctl.primitives.errors",
+                "pgctl.primitives.units",
+            ),
             _VALUES,
         )
         for name in ("upgrade", "backup", "pair")
@@ -260,6 +269,8 @@ HIDDEN_IMPORTS = {
     "cli/output/formats.py": "a formatter is imported when its format is asked for, and only a terminal has a width",
     "dcs/factory.py": "a DCS client costs 100 to 250 ms to import, and one of many is wanted",
     "cli/context.py": "what asks members takes a tenth of the time of `list`, which asks the store alone",
+    "cli/commands/inspect/list.py": "a table in a pipe needs neither the members' answers nor the verdict",
+    "model/picture.py": "`list` in a pipe draws it without answers, whose types are slow to import",
     "cli/command_table.py": "a command imports what it needs, and one of many is wanted",
 }
 """The only files with an import inside a function, or for type checkers alone."""

@@ -1,5 +1,6 @@
 """Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
 
+from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -10,6 +11,7 @@ from pgctl.model import health
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.threads import Call
 from pgctl.rest import schema
 from pgctl.rest.client import listening
 from pgctl.verdict.reading import Reading
@@ -73,7 +75,18 @@ def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: 
 
     if len(clusters) == 1:
         return [ask(clusters[0])]
-    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - it is slow to import
+    waiting = deque(clusters)
+    readings: dict[str, Reading] = {}
 
-    with ThreadPoolExecutor(_CLUSTERS_AT_ONCE) as pool:
-        return list(pool.map(ask, clusters))
+    def ask_waiting() -> None:
+        while True:
+            try:
+                cluster = waiting.popleft()
+            except IndexError:
+                return
+            readings[cluster.scope] = ask(cluster)
+
+    for worker in [Call(ask_waiting, "cluster") for _ in clusters[:_CLUSTERS_AT_ONCE]]:
+        worker.ended.wait()  # each of its requests has a deadline
+        worker.result()
+    return [readings[cluster.scope] for cluster in clusters]

@@ -22,7 +22,7 @@ from pgctl.rest import documents
 from pgctl.verdict import availability, judge, reboot
 from tests.unit.agent import site
 from tests.unit.agent.site import END
-from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
 from tests.unit.verdict.readings import healthy, read
 
 MB = 1024**2
@@ -129,3 +129,11 @@ def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_m
     reading = read(healthy(), lost="a")
     loss = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.by_name, "failover").loss
     assert loss.endswith("At present that is unknown.")
+
+
+def test_each_of_many_clusters_gets_its_own_verdict(prod):
+    for number in range(40):
+        prod.open(f"lost{number}").put("initialize", "1", budget=BUDGET)
+    result = prod.run("list", "--all", "--check", "-f", "json")
+    problems = {row["cluster"]: row["problems"] for row in json.loads(result.stdout)}
+    assert problems == {"prod": []} | {f"lost{number}": ["the cluster has no leader"] for number in range(40)}
