@@ -302,7 +302,7 @@ def test_a_broken_guard_is_found(monkeypatch, mutation, plan: Callable[[int], Pl
     if not isinstance(mutation, Mutation):
         mutation(monkeypatch)
         mutation = SOUND
-    assert invariant in violated(plan, 1, mutation)
+    assert any(invariant in violated(plan, seed, mutation) for seed in range(1, SEEDS))  # some need a race to be lost
 
 
 @pytest.mark.sim
