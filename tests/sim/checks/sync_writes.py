@@ -60,7 +60,8 @@ def voters_in_order(record: Record) -> Seen:
     or none is left, as in priority mode.
 
     With sites, a switchover within one ends with fewer voters and fewer confirmations at once. Then `/sync` must go first,
-    and keep its number of votes: with one voter less to give them, an election only becomes harder.
+    and keep its number of votes: with one voter less to give them, an election only becomes harder. The same holds if fewer
+    voters are left than a commit waits for: lowering that number first would let the others win without a commit.
     """
     voters, spare = frozenset[str](), 0
     for event, now, state in states(record):
@@ -70,9 +71,9 @@ def voters_in_order(record: Record) -> Seen:
         before, spare, leader = spare, event.sync.quorum, event.sync.leader or ""
         if not gone or not before or not voters or leader not in now.guarded or now.holder != leader:
             continue
-        if record.sites and spare >= before:
-            continue
         awaited = state.of(leader)
+        if (record.sites or len(voters) < awaited.count) and spare >= before:
+            continue
         all_confirm = len(awaited.names) <= awaited.count
         early = [] if all_confirm else sorted(gone & frozenset(awaited.names))
         yield f"at {event.at:.3f} /sync lets {', '.join(early)} go, for whom {leader} waits" if early else HELD
