@@ -117,7 +117,6 @@ class CommandExecutor:
         self.ended = EndedRequests(self.name, self.clock)
         self.schedule = RestartSchedule(self.ended)
         self._scheduled_request_id = 0
-        """The settings that a command stored last."""
 
     @property
     def scheduled(self) -> ScheduledRestart | None:
