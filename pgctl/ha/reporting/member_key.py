@@ -49,7 +49,8 @@ def problem(view: View) -> str:
 def problems(view: View) -> tuple[str, ...]:
     """What keeps the server here from its work, and which of its parameters it cannot use."""
     retries = view.recall(Retries)
-    idle = view.server.running and not retries.not_begun
+    # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
+    idle = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
     failure = problem(view) if idle else retries.last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
     bad_name = sync_eligibility.name_error(view.host) if view.settings.synchronous else None

@@ -124,7 +124,10 @@ def problem(view: View) -> str | None:
     """Returns the problem that the leader reports while its commits wait for slow standbys, or None."""
     if not view.server.commits_wait or not standbys(view):
         return None
-    slow = _needed(view, standbys(view) & view.recall(Confirmations).awaited.keys())
+    # On a busy primary some commit always waits. That says nothing against a standby that was slow minutes ago.
+    confirmations = view.recall(Confirmations)
+    lately = {name for name, slow_at in confirmations.slow_at.items() if view.since(slow_at) < view.settings.ttl}
+    slow = _needed(view, standbys(view) & lately & confirmations.awaited.keys())
     if not slow:
         return None
     limit = show_duration(view.settings.maximum_delay_on_syncnode)
