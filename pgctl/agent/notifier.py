@@ -1,9 +1,10 @@
 """Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
 
 import logging
-from contextlib import closing
+from contextlib import closing, suppress
 
 from pgctl.agent.api import overview
+from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
@@ -12,7 +13,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values.setting_types import Notify
 from pgctl.postgresql import run
 from pgctl.primitives import net, quoting
-from pgctl.primitives.errors import NoReply, NotSent, PgctlError
+from pgctl.primitives.errors import NoReply, NotSent, PgctlError, ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.operations import Notified
@@ -79,7 +80,10 @@ class Notifier:
             return
         if self._sender_is_calm():
             return
-        self._state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
+        state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
+        if alert is not None:
+            state, alert = alerts.step(self._state, services.name, self._read_for_alert(self._members), services.clock.now())
+        self._state = state
         if alert is not None:
             try:
                 self._deliver(target, alert)
@@ -97,7 +101,7 @@ class Notifier:
             raise PgctlError("the setting `notify` is not set")
         answers = []
         if target.url or target.command:
-            reading = self._read(Members(services.client, services.clock))
+            reading = self._read_for_alert(Members(services.client, services.clock))
             answers.append(self._deliver(target, alerts.trial(services.name, reading)))
         if target.heartbeat:
             answers.append(self._request("the heartbeat URL", target.heartbeat))
@@ -124,11 +128,22 @@ class Notifier:
             return None
         return self._services.client.status([member], budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
-    def _read(self, members: Members) -> Reading:
+    def _read_for_alert(self, members: Members) -> Reading:
+        """Also renews etcd's members and this server's positions, which would cost too much in every poll."""
+        published = self._services.published_state
+        published.renew_votes()
+        began = self._services.clock.now()
+        server = published.last_view.server
+        if api_status.answering(server) and not server.problem:
+            with suppress(ServerError):  # the cycles query the server too, and report the error
+                published.set_positions(self._services.server.positions(_ANSWER_WITHIN), self._services.clock.now())
+        return self._read(members, current=published.positions_at >= began)
+
+    def _read(self, members: Members, *, current: bool = False) -> Reading:
         published, clock = self._services.published_state, self._services.clock
         cluster = published.last_cluster
         heard = members.hear(cluster, self._services.name) if cluster is not None else NO_ANSWERS
-        return overview.reading(published.read(), heard, clock.now(), clock.wall())
+        return overview.reading(published.read(), heard, clock.now(), clock.wall(), current=current)
 
     def _deliver(self, target: Notify, alert: Alert) -> str:
         """Returns a sentence with the receiver's answer. Raises PgctlError.

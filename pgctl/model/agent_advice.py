@@ -4,12 +4,12 @@ from pgctl.model.cluster import Cluster
 
 
 def find_cause(cluster: Cluster | None, name: str) -> str:
-    """For an agent that is unreachable. Not a restart: one that runs may be unable to start again."""
+    """For an agent that is unreachable, and may still run. Not a restart: it may be unable to start again."""
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
     return (
-        f"run `systemctl start pgctl-agent` on the host of {name}. If that does not help, run `pgctl doctor` and "
-        "`journalctl -u pgctl-agent` there"
+        f"run `systemctl start pgctl-agent` on the host of {name} if it is stopped. If that does not help, check the "
+        "network, and run `pgctl doctor` and `journalctl -u pgctl-agent` there"
     )
 
 
@@ -24,7 +24,7 @@ def start(cluster: Cluster, names: str = "") -> str:
     """How these members come back; without names, how the cluster gets another one."""
     if kubectl := _kubectl(cluster):
         return f"get the Pod {names} running (`{kubectl} get pods`)" if names else f"add a Pod by `{kubectl} scale`"
-    return f"start pgctl-agent on the host of {names}" if names else "start pgctl-agent on another host"
+    return f"start pgctl-agent on the host of {names} if it is stopped" if names else "start pgctl-agent on another host"
 
 
 def _kubectl(cluster: Cluster | None) -> str | None:

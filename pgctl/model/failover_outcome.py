@@ -142,7 +142,9 @@ def _answers_and_counts(cluster: Cluster, member: PeerStatus) -> bool:
 
 def _lacking_votes(election: Election, place: Standing) -> Blocker:
     """Returns the blocker of a member that is eligible, but not elected."""
-    text = f"has {max(0, place.votes)} of the {election.cluster.sync.quorum} votes that confirm that it has every commit"
+    sync = election.cluster.sync
+    extra = 0 if sync.lists(place.member.name) else 1  # it needs one more in place of its own
+    text = f"has {place.votes + extra} of the {sync.quorum + extra} votes that confirm that it has every commit"
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 

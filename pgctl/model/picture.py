@@ -27,6 +27,8 @@ if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker witho
 
     Answers = Mapping[str, PeerStatus]
 
+UNKNOWN = "unknown"
+
 
 class Source(StrEnum):
     """This says where a member's state comes from. The values are published."""
@@ -122,6 +124,23 @@ def role(cluster: Cluster, name: str) -> str:
     return "replica"
 
 
+def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether an answer is older than a cycle may take, as when the agent's loop hangs."""
+    return (answer.report.looked_age_s or 0.0) > cluster.settings.loop_wait + cluster.settings.retry_timeout
+
+
+def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether no recent cycle is behind the state in an answer, and no query either.
+
+    Before its first cycle an agent reports a stopped server. One that has found its server hanging has slow cycles.
+    """
+    report = answer.report
+    if report.rule is None and report.looked_age_s and answer.state == State.STOPPED:
+        return True
+    hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
+    return is_overdue(cluster, answer) and not (report.current_lsn and answer.state == State.RUNNING) and not hangs
+
+
 def _without_dcs(last: Cluster, answers: Answers) -> Cluster:
     """Returns the last reading with the leader that the answers show. The last one stays unless they speak against it."""
     leading = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
@@ -136,22 +155,29 @@ def _without_dcs(last: Cluster, answers: Answers) -> Cluster:
 
 def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture:
     answer = answers[key.name]
+    stream = None if is_overdue(cluster, answer) else answer.report.replication_state
     member = key._replace(
         role=answer.role,
-        state=answer.state,
+        state=UNKNOWN if is_unobserved(cluster, answer) else answer.state,
         timeline=answer.timeline or key.timeline,
         xlog_location=answer.lsn,
         receive_lsn=answer.received,
         replay_lsn=answer.replayed,
-        replication_state=answer.report.replication_state or None,
+        replication_state=stream or None,
     )
-    streams = _streams(cluster, member, answers, says=answer.report.replication_state is not None)
+    streams = _streams(cluster, member, answers, says=stream is not None)
     age = answer.report.looked_age_s or 0.0
-    return MemberPicture(_with_stream(member, streams), Source.ANSWER, age, streams, _lag_now(cluster, answer, answers))
+    if _has_old_positions(answer):
+        lag = Lag(at_least=_lag_stored(cluster, member).at_least)
+    else:
+        lag = _lag_now(cluster, answer, answers)
+    return MemberPicture(_with_stream(member, streams), Source.ANSWER, age, streams, lag)
 
 
 def _by_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
-    streams = _streams(cluster, member, answers, says=not health.omits_stream(member))
+    # The key of a server that hangs says "running", and has nothing that needs a query.
+    was_queried = bool(member.replication_state or member.xlog_location)
+    streams = _streams(cluster, member, answers, says=was_queried and not health.omits_stream(member))
     return MemberPicture(
         _with_stream(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_stored(cluster, member)
     )
@@ -163,11 +189,17 @@ def _streams(cluster: Cluster, member: Member, answers: Answers, *, says: bool) 
         return health.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster
-    senders = (row for answer in answers.values() for row in answer.report.replication or ())
+    recent = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
+    senders = (row for answer in recent.values() for row in answer.report.replication or ())
     if any(row.state == "streaming" and sync.is_shown_as(member.name, row.application_name) for row in senders):
         return True
     upstream = cluster.member(member.tags.replicatefrom or "") or cluster.leader_member
-    return False if upstream is not None and upstream.name in answers else None
+    return False if upstream is not None and upstream.name in recent else None
+
+
+def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether the agent has lately read pg_stat_replication. A server that it cannot query may still send WAL."""
+    return answer.report.replication is not None and not is_overdue(cluster, answer) and not _has_old_positions(answer)
 
 
 def _with_stream(member: Member, streams: bool | None) -> Member:
@@ -182,10 +214,15 @@ def _lag_now(cluster: Cluster, standby: PeerStatus, answers: Answers) -> Lag:
     flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
     received = max((standby.lsn, *flushed))
     at_least = lsns.lag(cluster.status.optime, received)
-    if leader is None or not leader.lsn:
+    if leader is None or not leader.lsn or _has_old_positions(leader):
         return Lag(at_least=at_least)
     replay = lsns.lag(leader.lsn, standby.replayed) if standby.replayed else None
     return Lag(lsns.lag(leader.lsn, received), replay, at_least)
+
+
+def _has_old_positions(answer: PeerStatus) -> bool:
+    """Returns whether the agent could not query its server for this answer, and has sent the positions of its last cycle."""
+    return answer.report.is_detailed and not answer.report.current_lsn and bool(answer.report.looked_age_s)
 
 
 def _lag_stored(cluster: Cluster, member: Member) -> Lag:
@@ -200,6 +237,8 @@ def _lag_stored(cluster: Cluster, member: Member) -> Lag:
     if confirmed is None and received < end:
         return Lag()
     receive = lsns.lag(end, max(received, confirmed or 0))
+    if not health.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
+        return Lag(at_least=receive)
     if not member.replay_lsn:
         return Lag(receive, None, receive)
     unreplayed = received - member.replay_lsn

@@ -19,6 +19,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.observations import JobProgress
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import Source
 from pgctl.model.trials import Trial
 from pgctl.model.values import pair as pair_setting
 from pgctl.primitives import quoting
@@ -141,11 +142,19 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
+    if primary := next((answer.name for answer in reading.answers if _is_primary(cluster, answer)), None):
+        return (
+            f"promote no other member, because {primary} is still a primary. `{explain}` says why it lacks the leader lock"
+        )
     if able := reading.outcome.candidates:
         return f"wait for {' or '.join(able)} to take over. If that does not happen, `{explain}` says why"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
-    complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
-    back = f"{agent_advice.start(cluster, complete)}, which loses nothing"
+    complete = dict.fromkeys((reading.last_leader or "the former primary", *synchronous))
+    running = {name for name, shown in reading.picture.members.items() if shown.source is not Source.NONE}
+    if absent := [name for name in complete if name not in running]:
+        back = f"{agent_advice.start(cluster, ' or '.join(absent))}, which loses nothing"
+    else:
+        back = f"fix what keeps {' or '.join(complete)} from becoming the leader, which loses nothing"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
     if not names:
@@ -184,6 +193,10 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return f"look for the cause in the server's log and in {logs}. The agent has found no message about it"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{sending}`"
+
+
+def _is_primary(cluster: Cluster, answer: PeerStatus) -> bool:
+    return answer.role == Role.PRIMARY and answer.state == State.RUNNING and not cluster.upgrade.apart(answer.name)
 
 
 def _serves(status: PeerStatus) -> bool:

@@ -6,14 +6,16 @@ from typing import NamedTuple
 
 from pgctl import features
 from pgctl.model import events, fast_failover, hazards, states
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import Source
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_duration
+from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict import checks, commits, failures, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Impact
 from pgctl.verdict.finding import Finding, Severity
@@ -52,6 +54,9 @@ class Failover(NamedTuple):
     text: str
     candidates: tuple[str, ...] = ()
     lossless: bool = False
+
+
+_WITHOUT_ANSWERS = Failover("unknown: the agents give no answer")
 
 
 class Verdict(NamedTuple):
@@ -148,6 +153,8 @@ def document(verdict: Verdict) -> dict[str, object]:
 def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     """Returns why the reading does not show whether writes work, or None if it does."""
     any_agent_answers = any(answer.answered for answer in reading.answers)
+    if writes.primary is None and _is_down(reading, writes) and (sign := _sign_of_unseen_primary(reading)):
+        return f"No primary answers, but one may run: {sign}."
     if reading.cluster is not None:
         # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
         if _is_down(reading, writes):
@@ -168,10 +175,38 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     return None if leader_runs or all_were_asked else "The DCS does not answer, and the other members were not asked."
 
 
+def _sign_of_unseen_primary(reading: Reading) -> str | None:
+    """Returns why a primary may run that neither the answers nor the DCS show, or None if nothing points to one.
+
+    A primary outlives its leader lock and its key in failsafe mode, and in maintenance mode.
+    """
+    cluster = reading.cluster
+    if cluster is None and reading.listening:
+        return f"the server of {show_list(sorted(reading.listening))} accepts connections"
+    of_leader = reading.by_name.get(reading.last_leader)
+    if of_leader is not None and not of_leader.probe_failure and pictures.is_unobserved(reading.picture.cluster, of_leader):
+        return f"the agent of {of_leader.name} has not probed its server lately"
+    leader = reading.picture.members.get(reading.last_leader)
+    is_shown = leader is not None and leader.source is not Source.NONE
+    if is_shown or _is_standby_cluster(reading) or (cluster is not None and cluster.leader is not None):
+        return None
+    settings = reading.picture.cluster.settings
+    answers = [answer for answer in reading.answers if answer.answered]
+    if any(answer.failsafe for answer in answers):
+        return "it has lately asked the standbys to continue in failsafe mode"
+    if cluster is not None and cluster.members and not answers and (settings.failsafe_mode or settings.pause):
+        return f"it needs no leader lock in {'maintenance' if settings.pause else 'failsafe'} mode, and no agent answers"
+    may_stream = any(
+        each.streams is not False for each in reading.picture.members.values() if each.source is not Source.NONE
+    )
+    was_not_asked = cluster is None and leader is None
+    return "a standby may still stream from it" if may_stream and (settings.pause or was_not_asked) else None
+
+
 def _as_unknown(draft: Verdict, summary: str) -> Verdict:
     """Returns the verdict with the level `unknown`, and without any claim that writes or a failover would work."""
     if draft.failover.candidates:
-        draft = draft._replace(failover=Failover("unknown: the agents give no answer"))
+        draft = draft._replace(failover=_WITHOUT_ANSWERS)
     return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(False, "that is unknown"))
 
 
@@ -246,11 +281,12 @@ def writes(reading: Reading) -> Writes:
     leader = reading.statuses.get(leader_name)
     # A standby reports failsafe mode only if the leader has just asked for its promise, so the leader still runs.
     in_failsafe_mode = reading.cluster is None and any(answer.failsafe for answer in reading.answers)
-    if leader is None and in_failsafe_mode:
+    if leader_name and leader is None and in_failsafe_mode:
         return Writes(True, f"{leader_name} continues in failsafe mode")
     if reading.cluster is not None and reading.cluster.leader is None:
         maintenance = " in maintenance mode" if reading.cluster.settings.pause else ""
-        unreachable = f", and {leader_name} is unreachable" if leader_name and _is_unreachable(leader) else ""
+        is_lost = leader_name and _is_unreachable(leader) and leader_name not in reading.listening
+        unreachable = f", and {leader_name} is unreachable" if is_lost else ""
         return Writes(False, f"there is no leader{maintenance}{unreachable}")
     if leader is None or _is_unreachable(leader):
         return Writes(False, f"{leader_name} is unreachable" if leader_name else "no server runs as a primary")
@@ -278,14 +314,22 @@ def failover(reading: Reading) -> Failover:
     """Predicts what an automatic failover would do if the leader's host were lost now, with all that runs on it."""
     cluster = reading.cluster
     if cluster is None:
-        return Failover("not possible while the DCS does not answer")
+        # The DCS may be unreachable only from here. A member that reads it knows of a leader.
+        unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
+        is_outage = bool(unlocked) and all(unlocked) and not reading.listening
+        return Failover(
+            "not possible while the DCS does not answer" if is_outage else "unknown: this host cannot read the DCS"
+        )
     if cluster.settings.pause:
         return Failover("off: the cluster is in maintenance mode")
     outcome = reading.outcome
     if not outcome.blockers:  # every standby has an entry there, even an eligible one
-        return Failover("not possible: there is no standby")
+        has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
+        return Failover(f"not possible: {'no standby reports to the DCS' if has_standby else 'there is no standby'}")
+    if reading.answers and not any(answer.answered for answer in reading.answers):
+        return _WITHOUT_ANSWERS
     if not outcome.candidates and reading.in_doubt:
-        return Failover(f"unknown: the server of {' and '.join(reading.in_doubt)} answers, and its agent does not")
+        return Failover("unknown: " + "; ".join(reading.in_doubt.values()))
     if not outcome.candidates:
         reasons = (f"{name} {blocker.text}" for name, blocker in sorted(outcome.blockers.items()) if blocker)
         return Failover("not possible: " + "; ".join(reasons))
@@ -295,6 +339,8 @@ def failover(reading: Reading) -> Failover:
         return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
     if cluster.leader_name and reading.quorum_without(cluster.leader_name, *reading.votes_in_doubt):
         return Failover(f"unknown: it needs etcd on {' and '.join(reading.votes_in_doubt)}, whose host does not answer")
+    if reading.votes and 2 * sum(not vote.problem for vote in reading.votes) <= len(reading.votes):
+        return Failover("unknown: too few members of etcd answer for a quorum")
     return _ready_failover(reading, cluster, outcome)
 
 
@@ -303,9 +349,9 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
     wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
     awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
     ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
-    if outcome.candidates[0] in reading.listening:
-        ready += f", by what {outcome.candidates[0]} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
-    loss = _describe_loss(cluster, outcome)
+    if unheard := [name for name in outcome.candidates if name in reading.by_name and not reading.by_name[name].answered]:
+        ready += f", by what {show_list(unheard)} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
+    loss = _describe_loss(cluster, outcome._replace(behind=_known_loss(reading, outcome)))
 
     leader = reading.by_name.get(reading.last_leader)
     candidate = reading.statuses.get(outcome.candidates[0])
@@ -321,6 +367,12 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
         if leader.report.unlogged_tables:
             return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
     return Failover(f"{ready} ({loss})", outcome.candidates, outcome.lossless)
+
+
+def _known_loss(reading: Reading, outcome: Outcome) -> int:
+    """Returns the bytes that the winner is known to lack. The election may have compared positions of different ages."""
+    lag = reading.picture.members[outcome.source or outcome.candidates[0]].lag
+    return min(outcome.behind, max(lag.receive or 0, lag.at_least))
 
 
 def _describe_loss(cluster: Cluster, outcome: Outcome) -> str:

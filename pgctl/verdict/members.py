@@ -68,6 +68,9 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
             f"check whether a firewall blocks {shown.member.api_url}: {runs} has reported to the DCS within the last "
             f"{show_duration(shown.age or 0)}. Otherwise read {agent_advice.log(reading.picture.cluster, answer.name)}"
         )
+    if shown is not None and answer.name in reading.listening and not answer.unserved:
+        log = agent_advice.log(reading.picture.cluster, answer.name)
+        return f"check whether a firewall blocks {shown.member.api_url}, because its server answers. Otherwise read {log}"
     return agent_advice.find_cause(reading.known, answer.name)
 
 
@@ -96,13 +99,16 @@ def primaries(reading: Reading) -> Iterator[Finding]:
 
 
 def leader_partitioned(reading: Reading) -> Iterator[Finding]:
-    """Reports a leader that cannot read the DCS, although the caller can. Its key no longer shows its problems."""
+    """Reports a leader that does not read the DCS, although the caller can. Its key no longer shows its problems."""
     cluster = reading.cluster
     leader = reading.by_name.get(cluster.leader_name or "") if cluster is not None else None
     if cluster is None or leader is None or not leader.primary:
         return
-    read_has_failed = leader.report.cluster_unlocked
-    if read_has_failed and leader.dcs_unseen_for > cluster.settings.loop_wait:
+    if (age := leader.report.looked_age_s or 0.0) > cluster.settings.ttl:
+        evidence = f"its last cycle began {show_duration(age)} ago"
+        remedy = f"look for the cause in {agent_advice.log(cluster, leader.name)}"
+        yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
+    elif reading.cannot_read_dcs(leader):
         yield Finding(
             f"the leader {leader.name} cannot reach the DCS",
             f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",

@@ -12,6 +12,7 @@ from pgctl.config.sections import PostgresSection
 from pgctl.model import election, events, failover_outcome
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
+from pgctl.model.election import Blocker, Reason
 from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.peer_status import PeerStatus
@@ -19,6 +20,7 @@ from pgctl.model.picture import Picture, Source
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import Failure, PgctlError
+from pgctl.primitives.units import show_duration
 from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
@@ -116,16 +118,41 @@ class Reading:
         return {**self.by_name, **stored}
 
     @cached_property
-    def in_doubt(self) -> tuple[str, ...]:
-        """The standbys whose servers answer, and of which it is unknown whether they could take part in an election.
+    def in_doubt(self) -> Mapping[str, str]:
+        """The standbys of which it is unknown whether they could take part in an election, each with the reason.
 
         A refused connection comes from a firewall, or from an agent that has ended. A standby needs no open port to take
         over, but with quorum commit it needs one to vote.
         """
         if self.cluster is None:
-            return ()
-        standbys = sorted(self.listening - {self.cluster.leader_name})
-        return tuple(name for name in standbys if self.by_name[name].unserved or self.cluster.sync.quorum)
+            return {}
+        doubts = {}
+        for name, answer in sorted(self.by_name.items()):
+            if name == self.cluster.leader_name or self.cluster.member(name) is None:
+                continue
+            if name in self.listening and (answer.unserved or self.cluster.sync.quorum or self._only_seems_behind(name)):
+                doubts[name] = f"the server of {name} answers, and its agent does not"
+            elif pictures.is_overdue(self.cluster, answer):
+                doubts[name] = f"the agent of {name} has run no cycle for {show_duration(answer.report.looked_age_s or 0)}"
+            elif self.cannot_read_dcs(answer):
+                doubts[name] = f"{name} cannot reach the DCS"
+        return doubts
+
+    def _only_seems_behind(self, name: str) -> bool:
+        """Returns whether the position in a standby's key, of unknown age, would keep it out of an election."""
+        cluster = self.picture.cluster
+        shown = self.picture.members[name]
+        missing = cluster.status.optime - (shown.member.xlog_location or cluster.status.optime)
+        return shown.lag.receive is None and missing > cluster.settings.maximum_lag_on_failover
+
+    def cannot_read_dcs(self, answer: PeerStatus) -> bool:
+        """Returns whether that member fails to read the DCS, although the caller has read it."""
+        if self.cluster is None or not answer.report.cluster_unlocked:
+            return False
+        settings = self.cluster.settings
+        if self.cluster.leader is None:  # it is right to know of no leader, so only the time tells
+            return answer.dcs_unseen_for >= settings.loop_wait + settings.retry_timeout
+        return answer.dcs_unseen_for > settings.loop_wait
 
     @cached_property
     def votes_in_doubt(self) -> tuple[str, ...]:
@@ -153,7 +180,10 @@ class Reading:
     @cached_property
     def outcome(self) -> Outcome:
         """What happens if the leader fails now, or does since it has."""
-        return failover_outcome.if_leader_fails(self.picture.cluster, self.statuses)
+        certain = {name: status for name, status in self.statuses.items() if name not in self.in_doubt}
+        outcome = failover_outcome.if_leader_fails(self.picture.cluster, certain)
+        doubted = {name: Blocker(Reason.UNREACHABLE, f"may miss an election: {why}") for name, why in self.in_doubt.items()}
+        return outcome._replace(blockers={**outcome.blockers, **doubted})
 
     def quorum_without(self, *names: str) -> str | None:
         """Returns how etcd would lose its quorum with the hosts of these members, or None if it would keep it."""

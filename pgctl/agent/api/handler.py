@@ -215,6 +215,9 @@ class RequestHandler:
                 yield from self._in("catalogs", self._published_state.renew_observations, _CATALOGS_WITHIN)
         if request.asks_for_primary and not held:
             yield from self._await_primary()
+        if request.endpoint == schema.OVERVIEW:
+            with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
+                yield from self._in("etcd", self._published_state.renew_votes, _CATALOGS_WITHIN)
         if request.asks_members:
             request = yield from self._in("members", partial(self._with_members, request, requester))
         if request.is_health_check or request.endpoint == schema.STATUS:

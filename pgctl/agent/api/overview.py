@@ -35,9 +35,9 @@ _OWN = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "f
 """The fields of `/explain` that the overview includes."""
 
 
-def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuses:
-    """The status of each member, this one included."""
-    me, body = str(snapshot.view.me), api_status.status(snapshot, now, detailed=True)
+def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant, *, current: bool = False) -> Statuses:
+    """The status of each member, this one included. `current`: its own WAL positions have just been read."""
+    me, body = str(snapshot.view.me), api_status.status(snapshot, now, detailed=True, current=current)
     return {**heard.statuses, me: replace(schema.read_status(me, json.dumps(body, default=str)), live=True)}
 
 
@@ -57,12 +57,13 @@ def last_leader(snapshot: AgentSnapshot) -> str:
     return (snapshot.cluster and snapshot.cluster.leader_name) or snapshot.view.memory.of(Vacancy).former_leader or ""
 
 
-def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall) -> Reading:
+def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, current: bool = False) -> Reading:
     """What this member knows of the cluster, as input for the verdict."""
     view, cluster = snapshot.view, snapshot.cluster
     if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):  # Patroni records none
         cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported(former)))
-    answers, date = tuple(all_statuses(snapshot, heard, now).values()), datetime.fromtimestamp(wall, UTC)
+    answers = tuple(all_statuses(snapshot, heard, now, current=current).values())
+    date = datetime.fromtimestamp(wall, UTC)
     found = Reading(
         snapshot.scope,
         date,
@@ -93,9 +94,11 @@ def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
     return heard.refused_since
 
 
-def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, may: str) -> Document:
+def overview(
+    snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, may: str, *, current: bool = False
+) -> Document:
     """The document of `/overview`. `may`: what the requester may do."""
-    known = reading(snapshot, heard, now, wall)
+    known = reading(snapshot, heard, now, wall, current=current)
     verdict, statuses = judge.judge(known), known.by_name
     cluster, found = snapshot.cluster, verdict.writes
     idle = not any(status.primary for status in statuses.values())
@@ -175,8 +178,8 @@ def _member(
         return found | {"answers": True, "problem": status.problem}
     found |= member_report.write_fields(status.report, "disk", "wal_kept", "last_backup")
     found["lag_record"] = member_report.write_fields(status.report, "lag").get("lag", [])
-    found |= {"answers": True, "state": shown.member.replication_state or status.state, "primary": status.primary}
-    if listed.get("role") == "leader" and status.state == State.RUNNING and not status.primary:
+    found |= {"answers": True, "state": shown.member.replication_state or shown.member.state, "primary": status.primary}
+    if listed.get("role") == "leader" and shown.member.state == State.RUNNING and not status.primary:
         found["state"] = "read-only"
     if status.timeline:
         found["timeline"] = status.timeline
@@ -193,7 +196,8 @@ def _problems(
     gone = not any(status.primary for status in statuses.values())
     waiting = [member.name for member in cluster.members if gone and _only_lacks_upstream(cluster, member)]
     others = [each for each in reported if each["member"] not in (*lost, *waiting)]
-    return [{"member": name, "problem": f"{name} is unreachable"} for name in lost] + others
+    subjects = {name: f"the agent of {name}" if name in heard.listening else name for name in lost}
+    return [{"member": name, "problem": f"{subject} is unreachable"} for name, subject in subjects.items()] + others
 
 
 def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:

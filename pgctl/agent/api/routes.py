@@ -213,7 +213,7 @@ def _failsafe(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -> Reply:
 
 
 def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
-    return _json(200, overview.overview(snapshot, request.heard, now, wall, request.may))
+    return _json(200, overview.overview(snapshot, request.heard, now, wall, request.may, current=request.current))
 
 
 def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:

@@ -11,6 +11,8 @@ from datetime import UTC, datetime
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.model import settings
+from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import Picture
@@ -18,6 +20,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest import documents, schema
+from pgctl.rest.client import listening
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 
@@ -50,9 +53,19 @@ def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Rea
     """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
     document = last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
-    last = None if document is None else documents.read_cluster(scope, document)
-    answers = context.client.status(last.members if last else (), budget=BUDGET, path=schema.DETAILED)
-    return Reading(scope, now, None, error, answers, last=last, own_etcd=context.own_etcd is not None)
+    last = None if document is None else _with_timing(context, documents.read_cluster(scope, document))
+    members = last.members if last else ()
+    answers = context.client.status(members, budget=BUDGET, path=schema.DETAILED)
+    servers = listening(context.client, members, answers)
+    return Reading(scope, now, None, error, answers, listening=servers, last=last, own_etcd=context.own_etcd is not None)
+
+
+def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
+    """Adds the settings that say how old a member's answer may be."""
+    config = json_values.mapping(json_values.load(last_reading(context, cluster.scope, schema.CONFIG) or ""))
+    stored = settings.read(config)[0]
+    timed = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
+    return cluster._replace(settings=timed)
 
 
 def show(

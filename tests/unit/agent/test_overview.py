@@ -2,6 +2,7 @@
 
 import base64
 import json
+import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -120,6 +121,17 @@ def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:
     found = overview(agent)
     assert found["writes"] == {"work": True, "why": "the agent of b is unreachable, and its server answers"}
     assert "within_s" not in found["takeover"]
+    assert found["problems"] == [{"member": "b", "problem": "the agent of b is unreachable"}]
+
+
+def test_the_page_has_the_members_of_etcd_polled(agent: Agent) -> None:
+    site.well(agent)
+    polled = threading.Event()
+    agent.state.renew_votes = polled.set
+    deadline = site.CLOCK.now() + PATIENCE
+    while not polled.is_set() and site.CLOCK.now() < deadline:  # the page does not wait long for the poll to begin
+        overview(agent)
+    assert polled.is_set()
 
 
 def test_commits_that_wait_for_a_standby_are_no_writes(agent: Agent) -> None:

@@ -13,6 +13,7 @@ from tests.unit.verdict.readings import healthy, read
 
 STOPPED = site.changed(healthy(), "c", state="stopped")
 LEADERLESS = site.cluster("a", "b", "c", leader=None, journal=healthy().journal)
+LEADERLESS = LEADERLESS._replace(members=tuple(member._replace(replication_state=None) for member in LEADERLESS.members))
 
 
 class Members:

@@ -192,7 +192,9 @@ def test_without_an_eligible_standby_the_best_manual_failover_is_named():
 
 
 def test_a_stopped_cluster_is_to_be_started_not_failed_over():
-    verdict = judge.judge(read(site.cluster("b", "c", leader=None, settings=Settings(pause=True))))
+    cluster = site.cluster("b", "c", leader=None, settings=Settings(pause=True))
+    stopped = tuple(member._replace(state="stopped", replication_state=None) for member in cluster.members)
+    verdict = judge.judge(read(cluster._replace(members=stopped)))
     assert "there is no leader in maintenance mode" in verdict.headline
     assert verdict.problems[0].remedy.startswith("`pgctl start prod`")
 

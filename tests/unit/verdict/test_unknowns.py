@@ -1,0 +1,143 @@
+"""What the verdict says where an answer is old, or where the caller sees less than the members do."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.model import picture as pictures
+from pgctl.model.cluster import Status
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest import schema
+from pgctl.verdict import judge, reboot
+from tests.unit.agent import site
+from tests.unit.agent.site import END
+from tests.unit.verdict.readings import healthy, read
+
+PAIR = site.cluster("a", "b", leader="a")
+WITHOUT_A = site.cluster("b", "c", leader=None, sync=SyncState("a"), status=Status(END, retain_slots=("a",)))
+HANGS = {"looked_age_s": 45.0, "rule": "follow.90", "current_lsn": False}
+
+
+def reporting(reading, names, *, unseen_for=0.0, **fields):
+    """Returns the reading in which these members report these fields."""
+
+    def changed(answer):
+        return replace(schema.status_of(answer.name, answer.report._replace(**fields)), dcs_unseen_for=unseen_for)
+
+    return replace(reading, answers=tuple(changed(each) if each.name in names else each for each in reading.answers))
+
+
+def without_dcs(last, **fields):
+    return read(None, seen=last, last=last, store_error=StoreUnreachable("no etcd"), **fields)
+
+
+def at(cluster, name, position):
+    return site.changed(cluster, name, xlog_location=position, receive_lsn=position, replay_lsn=position)
+
+
+@pytest.mark.parametrize(
+    ("reading", "level"),
+    [
+        (read(WITHOUT_A), "down"),
+        (reporting(read(WITHOUT_A), "bc", failsafe_mode_is_active=True), "unknown"),
+        (read(WITHOUT_A._replace(settings=Settings(pause=True))), "unknown"),
+        (read(WITHOUT_A._replace(settings=Settings(failsafe_mode=True)), lost="bc"), "unknown"),
+        (without_dcs(healthy(), lost="a"), "down"),
+        (without_dcs(healthy(), lost="a", listening=frozenset("a")), "unknown"),
+        (without_dcs(site.cluster("b", "c", leader=None)), "unknown"),
+        (reporting(read(healthy()), "a", state="restarting"), "down"),
+        (reporting(read(healthy()), "a", state="restarting", **HANGS), "unknown"),
+    ],
+)
+def test_a_cluster_is_not_down_while_a_primary_may_run_unseen(reading, level):
+    assert judge.judge(reading).level == level
+
+
+@pytest.mark.parametrize(
+    ("reading", "text"),
+    [
+        (without_dcs(healthy()), "unknown: this host cannot read the DCS"),
+        (reporting(without_dcs(healthy()), "abc", cluster_unlocked=True), "not possible while the DCS does not answer"),
+        (reporting(read(PAIR), "b", cluster_unlocked=True, unseen_for=15), "unknown: b cannot reach the DCS"),
+        (reporting(read(WITHOUT_A), "b", cluster_unlocked=True, unseen_for=25), "ready, to c ("),
+        (reporting(read(PAIR), "b", **HANGS), "unknown: the agent of b has run no cycle for 45 s"),
+        (read(at(PAIR, "b", END - 2**24), lost="b", listening=frozenset("b")), "unknown: the server of b answers"),
+        (read(at(PAIR, "b", END - 2**24), lost="ab"), "unknown: the agents give no answer"),
+        (read(at(PAIR, "b", END - 2**16), lost="b", listening=frozenset("b")), "the last commits may be lost"),
+        (read(healthy(), lost="c", listening=frozenset("c")), "by what c told the DCS"),
+        (read(PAIR, votes=tuple(EtcdStatus(name, "", "no answer") for name in "abw")), "unknown: too few members of etcd"),
+        (read(site.cluster("a", leader="a", status=Status(END, retain_slots=("b",)))), "no standby reports to the DCS"),
+        (
+            read(healthy(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b",))), lost="b"),
+            "c has 0 of the 1 votes",
+        ),
+    ],
+)
+def test_the_forecast_says_no_more_than_is_known(reading, text):
+    assert text in judge.failover(reading).text
+
+
+def test_a_standby_that_cannot_reach_the_dcs_is_reported_while_its_key_lasts():
+    verdict = judge.judge(reporting(read(healthy()), "b", cluster_unlocked=True, unseen_for=15))
+    assert verdict.failover.candidates == ("c",)
+    assert [(each.check, each.member) for each in verdict.needs_person] == [("unfit", "b")]
+
+
+def test_a_leader_whose_loop_hangs_is_not_said_to_be_partitioned():
+    verdict = judge.judge(
+        reporting(read(healthy()), "a", cluster_unlocked=True, unseen_for=45, **HANGS | {"current_lsn": True})
+    )
+    assert [each.problem for each in verdict.needs_person] == ["the agent of the leader a hangs"]
+
+
+def test_no_standby_may_reboot_while_the_leader_depends_on_failsafe_mode():
+    reading = reporting(read(healthy()), "a", cluster_unlocked=True, unseen_for=15, failsafe_mode_is_active=True)
+    assert reboot.blockers(reading, "c") == ("a continues in failsafe mode, and needs every member",)
+
+
+def test_no_member_is_to_be_started_or_promoted_beside_a_primary_without_the_lock():
+    verdict = judge.judge(read(WITHOUT_A, seen=healthy()))
+    assert verdict.problems[0].remedy.startswith("promote no other member, because a is still a primary")
+
+
+def test_an_agent_that_answers_is_not_to_be_started():
+    reading = reporting(read(site.cluster("a", leader=None, sync=SyncState("a"))), "a", state="starting", wal=None)
+    assert judge.judge(reading).problems[0].remedy.startswith("fix what keeps a from becoming the leader")
+
+
+def test_a_closed_port_is_recognized_without_the_dcs():
+    _, finding = judge.judge(without_dcs(healthy(), lost="b", listening=frozenset("b"))).needs_person
+    assert "firewall" in finding.remedy and "start" not in finding.remedy
+
+
+@pytest.mark.parametrize(
+    "fields", [HANGS, {"rule": None, "looked_age_s": 3.0, "state": "stopped", "replication_state": None}]
+)
+def test_a_state_without_a_recent_cycle_is_unknown(fields):
+    assert reporting(read(PAIR), "b", **fields).picture.state("b") == "unknown"
+
+
+@pytest.mark.parametrize("name", "ab")
+@pytest.mark.parametrize(("is_current", "lag"), [(True, 0), (False, None)])
+def test_a_lag_needs_two_current_positions(name, is_current, lag):
+    reading = reporting(read(PAIR), name, looked_age_s=3.0, lag=(), current_lsn=is_current)
+    assert reading.picture.members["b"].lag.replay == lag
+
+
+def test_an_old_position_raises_no_alarm():
+    reading = reporting(read(at(PAIR, "b", END - 2**24)), "b", looked_age_s=3.0, lag=(), current_lsn=False)
+    assert not judge.judge(reading).problems
+
+
+def test_without_a_primary_the_dcs_does_not_show_that_a_standby_has_all_wal():
+    assert pictures.draw(WITHOUT_A).members["b"].lag.replay is None
+
+
+def test_a_server_that_cannot_be_queried_says_nothing_about_streaming():
+    hung = site.changed(at(PAIR, "b", None), "b", replication_state=None)
+    assert pictures.draw(hung).members["b"].streams is None
+    reading = reporting(read(PAIR), "b", replication_state=None)
+    assert reporting(reading, "a", state="unknown", wal=None, replication=None).picture.members["b"].streams is None
