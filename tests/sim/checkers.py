@@ -26,6 +26,7 @@ from tests.sim.checks import (
     restarts,
     slots,
     standby,
+    statements,
     status,
     sync_writes,
     synchrony,
@@ -39,7 +40,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
     *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
-    *busy.INVARIANTS,
+    *busy.INVARIANTS, *statements.INVARIANTS,
 )  # fmt: skip
 
 

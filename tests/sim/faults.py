@@ -13,7 +13,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, StartJob, WriteSync
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import agent, generators, modes, status_model, stored, workload_model
+from tests.sim import agent, generators, modes, stored, workload_model
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
@@ -83,7 +83,7 @@ class Injector:
             node = self._member(act)
             until = self._world.now + max(act.lasts, act.due_in)
             if act.kind == "lose host" and self._world.record.asks_status:
-                status_model.take(self._world)
+                self._world.questioner.take_status()
             self._world.note(ActBegan(self._world.now, act.kind, node.name, until, act.order))
             self._world.tell(f"{'ORDER' if act.order else 'FAULT'} {str(act).strip()} {node.name}")
             if self._strikes(act, node)[act.kind]() is False:

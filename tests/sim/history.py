@@ -19,6 +19,7 @@ from tests.sim.reachability import Reachability
 from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSet, SyncSet, WritesBegan
 from tests.sim.record_agents import ConfigSet, InitializeSet
 from tests.sim.remote_model import Remote
+from tests.sim.status_model import Questioner
 from tests.sim.world import World
 
 BOOTSTRAP = 20.0
@@ -61,17 +62,23 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     remote = Remote(world, drawn.members) if drawn.mode is Mode.STANDBY else None
     nodes = _nodes(world, drawn, mutation)
     Watchers(world, nodes)
+    if drawn.asks_status or drawn.questions:
+        world.questioner = Questioner(world)
     world.replication.begin(world.now)
     injector = Injector(world, nodes, admin, remote)
     injector.plan(drawn.bootstrap_acts)
     _settle(world, admin, BOOTSTRAP_WITH_FAULTS if drawn.bootstrap_acts else BOOTSTRAP, steady=2.0)
     Reachability(world, ClusterStore(InprocStore(world.shared_store, "observer", world.clock), "sim")).look()
     injector.plan(drawn.acts)
+    if drawn.questions:
+        world.questioner.plan(drawn.acts, drawn.questions)
     over = min(SPAN + 10.0, max((act.at + act.lasts for act in drawn.acts), default=0.0))
     world.run(world.now + over + drawn.after)
     injector.heal()
     ttl = admin.read(budget=Seconds(1)).settings.ttl
     settled = _settle(world, admin, 2 * ttl + 45, steady=ttl + 15)
+    if drawn.questions:
+        world.questioner.ask_at_the_end()
     world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))
     findings = checkers.check(world.record)
     found = [finding for finding in findings if not finding.result.passes]

@@ -120,6 +120,8 @@ class LocalServer:
         self._step(budget)
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
+        if self.world.questioner is not None:
+            self.world.questioner.truth.note(self.node)
         if self.node.dies_in_cycle and self._in_cycle:
             self.node.dies_in_cycle = False
             self.node.crash_server()

@@ -45,26 +45,29 @@ class RestServer:
         self.listens = False
 
     def serve(self, method: str, target: str, body: bytes | None, sender: str) -> Response:
-        """Resumes the handler whenever its wait is over."""
-        clock = self.handler.clock
         steps = self._answer(method, target, body, Requester(sender, is_local=True))  # as if it had logged in
-        try:
-            wait = next(steps)
-            while True:
-                over = Event()
-                wait.begin(over.set)
-                wait = next(steps) if over.wait(wait.until - clock.now()) else steps.throw(TimeoutError())
-        except StopIteration as end:
-            reply = end.value
-        except Refused as refused:
-            reply = refused.reply
-        headers = {name.lower(): value for name, value in reply.headers.items()}
-        return Response(reply.status, {"date": formatdate(clock.wall(), usegmt=True), **headers}, reply.body.encode())
+        return respond(steps, self.handler.clock)
 
     def _answer(self, method: str, target: str, body: bytes | None, requester: Requester) -> Steps[Reply]:
         request = self.handler.parse(method, target)
         refusal = yield from self.handler.refusal(request, requester)
         return refusal or (yield from self.handler.answer(replace(request, body=body) if body else request, requester))
+
+
+def respond(steps: Steps[Reply], clock: Any) -> Response:
+    """Resumes a handler whenever its wait is over, and returns its reply."""
+    try:
+        wait = next(steps)
+        while True:
+            over = Event()
+            wait.begin(over.set)
+            wait = next(steps) if over.wait(wait.until - clock.now()) else steps.throw(TimeoutError())
+    except StopIteration as end:
+        reply = end.value
+    except Refused as refused:
+        reply = refused.reply
+    headers = {name.lower(): value for name, value in reply.headers.items()}
+    return Response(reply.status, {"date": formatdate(clock.wall(), usegmt=True), **headers}, reply.body.encode())
 
 
 class Http:

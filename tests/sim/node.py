@@ -4,6 +4,7 @@ Agent and fence can each be killed or frozen; the server can crash and hang; the
 """
 
 from dataclasses import dataclass
+from operator import attrgetter
 
 from pgctl.ha.types.view import Lease
 from pgctl.model.cluster import Revision
@@ -32,6 +33,10 @@ from tests.sim.world import World
 
 NOTICED_WITHIN = 0.5
 """Seconds from a revoked lease until its holder believes in it no more: a watch, and a reading."""
+_FAULTS_OF_HOST = attrgetter("lose_replies", "late_requests", "stale_for", "fail_jobs", "slow_stop", "slow_steps",
+                             "copies_incomplete", "suspects", "stalls_at", "device.broken")  # fmt: skip
+_FAULTS_OF_SERVER = attrgetter("still", "disk_hangs", "postmaster_hangs", "refuses_login", "promotion_hangs", "stalled",
+                               "busy", "slow_disk", "unreplayed", "incomplete", "restored")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -84,6 +89,12 @@ class Node:
         self._released: set[Revision] = set()
         self._ended_early: dict[Revision, bool] = {}
         self._last_held = Revision(0)
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether something hinders its host, its server or a thread of its agent."""
+        is_held = self.agent is not None and self.world.now < self.agent.failing_until
+        return is_held or any(_FAULTS_OF_HOST(self)) or any(_FAULTS_OF_SERVER(self.server))
 
     # --- the agent --------------------------------------------------------------------------------------------------
 

@@ -19,7 +19,7 @@ from pgctl.model.member import Stage
 from pgctl.model.server import Phase
 from pgctl.primitives.errors import PgctlError
 from pgctl.upgrade.rules.jobs import FollowUpgrade
-from tests.sim import scheduler, spread, status_model, stored
+from tests.sim import scheduler, spread, stored
 from tests.sim.postgres_model import records, server_name
 from tests.sim.record import (
     ActBegan,
@@ -104,7 +104,8 @@ class Observer:
         if decision.rule != self._rule:
             self._rule = decision.rule
             self._world.tell(f"{name}: {decision.rule} {decision.sentence} {decision.reason}")
-        status_model.take_if_due(self._world)
+        if self._world.record.asks_status:
+            self._world.questioner.take_status_if_due()
         if self._refused is not None:
             self._world.note(SyncWriteRefused(now, name, tuple(self._refused)))
             self._refused = None

@@ -18,10 +18,6 @@ from tests.sim.world import World
 
 EVERY = 0.5
 """Seconds between two looks."""
-_OF_HOST = ("lose_replies", "late_requests", "stale_for", "fail_jobs", "slow_stop", "slow_steps", "copies_incomplete",
-            "suspects", "stalls_at")  # fmt: skip
-_OF_SERVER = ("still", "disk_hangs", "postmaster_hangs", "refuses_login", "promotion_hangs", "stalled", "busy", "slow_disk",
-              "unreplayed", "incomplete", "restored")  # fmt: skip
 
 
 class Reachability:
@@ -51,10 +47,9 @@ class Reachability:
 
     def _sound(self, node: Node) -> bool:
         server, world = node.server, self._world
-        faulty = any(getattr(node, name) for name in _OF_HOST) or any(getattr(server, name) for name in _OF_SERVER)
         of_another_cluster = server.identifier not in (None, self._cluster.known_identifier)
         foreign = of_another_cluster or server.timeline in world.foreign_timelines
-        return not (faulty or foreign or node.device.broken or world.now < node.agent.failing_until)
+        return not (node.has_fault or foreign)
 
     def _note_lost_quorum(self) -> None:
         """A DCS on the members' hosts fails with them. To the other invariants that is a fault like any other."""

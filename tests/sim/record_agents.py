@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+from tests.sim.record_statements import Questioned
+
 
 @dataclass(frozen=True, slots=True)
 class AgentBegan:
@@ -301,4 +303,5 @@ AgentEvent = (
     | WatchdogChanged
     | ActWithoutEffect
     | StatusTaken
+    | Questioned
 )

@@ -181,16 +181,16 @@ class Replication:
         upstream = self._world.servers.get(server.upstream or "")
         if upstream is None:
             server.streams = False
-        elif server.streams and self._silent(server, upstream):
+        elif server.streams and self.is_silent(server, upstream):
             server.streams = at < server.heard + SILENCE
-        elif self._silent(server, upstream) or not upstream.serves or not may_follow(server, upstream):
+        elif self.is_silent(server, upstream) or not upstream.serves or not may_follow(server, upstream):
             server.streams = False
         elif receive(server, upstream):
             server.session, server.heard = upstream.starts, at
         elif len(server.wal) <= upstream.flushed:
             self._world.note(DivergedFollowed(at, server.name, upstream.name))
 
-    def _silent(self, server: Server, upstream: Server) -> bool:
+    def is_silent(self, server: Server, upstream: Server) -> bool:
         """Whether nothing comes through, and nobody is told."""
         dumb = server.still or server.vanished or upstream.still or upstream.vanished
         return dumb or not self._world.linked(server.name, upstream.name)
@@ -202,7 +202,7 @@ class Replication:
 
     def owed(self, server: Server) -> bool:
         """Whether a clean stop still waits for somebody to confirm the last of the log."""
-        return any(self._silent(other, server) for other in self.followers(server))
+        return any(self.is_silent(other, server) for other in self.followers(server))
 
     def reserve(self, server: Server, upstream: Upstream | None) -> None:
         """A slot of one's own where one is going to stream from; as `postgresql.slots.reserve_if_possible`."""
@@ -218,7 +218,7 @@ class Replication:
             self.write_uncommitted(server)
         server.flushed = len(server.wal)
         for other in list(self.followers(server)):
-            if not self._silent(other, server):
+            if not self.is_silent(other, server):
                 self.stream(other, self._world.now)
                 other.flushed = len(other.wal)
 

@@ -20,14 +20,14 @@ from tests.sim.tally import Tally
 _EACH = 20
 """Histories that one process plays."""
 
-Task = tuple[int, Mode, tuple[str, ...]]
+Task = tuple[int, Mode, tuple[str, ...], int]
 Played = tuple[str, Tally]
 
 
 def play(task: Task) -> Played:
     """The story of one seed in one mode, if it breaks an invariant, else nothing; and what happened in it."""
-    seed, mode, more = task
-    outcome = run(seed, replace(swarm.plan(seed, mode, more), asks_status=True), mode=mode)
+    seed, mode, more, questions = task
+    outcome = run(seed, replace(swarm.plan(seed, mode, more), asks_status=True, questions=questions), mode=mode)
     tally = Tally()
     tally.add(outcome.record.events, outcome.findings)
     return shorter(outcome) if outcome.violations else "", tally
@@ -48,9 +48,11 @@ def main() -> int:
         "modes", nargs="*", type=Mode, metavar="MODE", default=(*LIVE, Mode.FAST, Mode.SWARM), help=", ".join(Mode)
     )
     parser.add_argument("--more", action="append", default=[], metavar="ACT", help="draw it as often as all others together")
+    parser.add_argument("--questions", type=int, default=swarm.QUESTIONS, help="how often a history runs all commands")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()
-    tasks = list(product(range(options.start, options.start + options.count), options.modes, [tuple(options.more)]))
+    seeds = range(options.start, options.start + options.count)
+    tasks = list(product(seeds, options.modes, [tuple(options.more)], [options.questions]))
     began, failed = SystemClock().now(), 0
     tally = Tally()
     for story, each in played(tasks, options.jobs):

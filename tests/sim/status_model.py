@@ -1,60 +1,102 @@
-"""What `pgctl status` says of the simulated cluster: the real verdict, on the real bodies of the agents' answers.
+"""Asks pgctl about the simulated cluster, at drawn moments and from drawn places, and notes the answers beside the truth.
 
-Its caller reaches the DCS and every host. Taking it changes nothing in a history: it uses neither time nor chance.
+Asking changes nothing in a history. It has chance of its own, and takes no time (see `still_world`).
 """
 
-import json
-from dataclasses import replace
-from datetime import UTC, datetime
-from email.utils import formatdate
+import random
+from functools import partial
 from typing import Any
 
-from pgctl.agent.api import status as api_status
-from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model import health
-from pgctl.model.peer_status import PeerStatus
-from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
-from pgctl.verdict import judge
-from pgctl.verdict.reading import Reading
-from tests.inproc import InprocStore
+from tests.sim import commands, patroni_model, still_world, stored
+from tests.sim.generators import Act
+from tests.sim.modes import Mode
 from tests.sim.record_agents import StatusTaken
+from tests.sim.record_statements import STATUS, Place, Questioned
+from tests.sim.still_world import StillWorld
+from tests.sim.truth import TruthLog
 
 EVERY = 5.0
 """Seconds between two verdicts while clients cannot commit."""
+NOTES_EVERY = 0.5
+ETCD_POLLED_EVERY = 30.0
+DELAYS = (1.0, 10.0, 20.0, 40.0)
+"""A question follows the beginning or the end of an act within one of these numbers of seconds."""
 
 
-def take_if_due(world: Any) -> None:
-    """Called after each cycle."""
-    acknowledged = world.record.acknowledged
-    if world.record.asks_status and acknowledged and world.now - acknowledged[-1][0] > EVERY:
-        taken = (event.at for event in reversed(world.record.events) if isinstance(event, StatusTaken))
-        if world.now - next(taken, 0.0) > EVERY:
-            take(world)
+class Questioner:
+    def __init__(self, world: Any) -> None:
+        self._world = world
+        self._status_taken_at = 0.0
+        self.truth = TruthLog(world)
+        self._note_truth()
+        self._poll_etcd()
+
+    def _note_truth(self) -> None:
+        self.truth.note_all()
+        self._world.in_thread(NOTES_EVERY, self._note_truth)
+
+    def _poll_etcd(self) -> None:
+        self._polled_etcd = still_world.poll_etcd(self._world)
+        self._world.in_thread(ETCD_POLLED_EVERY, self._poll_etcd)
+
+    # --- all commands, from any place -------------------------------------------------------------------------------
+
+    def plan(self, acts: tuple[Act, ...], count: int) -> None:
+        """Draws so many questions. Each belongs to an act, so it stays when a history is shrunk to fewer other acts."""
+        drawn = []
+        for act in acts:
+            for number in range(count):
+                rng = random.Random(f"question {self._world.seed} {act} {number}")
+                delay = act.at + rng.choice((0.0, 0.0, act.lasts)) + rng.uniform(0.0, rng.choice(DELAYS))
+                drawn.append((rng.random(), delay, rng))
+        for _, delay, rng in sorted(drawn, key=lambda each: each[0])[:count]:
+            self._world.in_thread(delay, partial(self._ask_from_anywhere, rng))
+
+    def _ask_from_anywhere(self, rng: random.Random) -> None:
+        self.ask(_draw_place(self._world, rng))
+
+    def ask_at_the_end(self) -> None:
+        """The cluster has healed by now. A caller that reaches all of it must be left in no doubt."""
+        place = _draw_place(self._world, random.Random(f"last question {self._world.seed}"))
+        self.ask(place._replace(reaches_dcs=True, closed_ports=()))
+
+    def ask(self, place: Place) -> None:
+        world = self._world
+        open_place = place._replace(reaches_dcs=True, closed_ports=(), has_access_file=False)
+        with still_world.without_waiting():
+            said = tuple(commands.run_all(StillWorld(world, place, self._polled_etcd)))
+            reference = next(each for each in said if each.command == STATUS)
+            if place != open_place:
+                reference = commands.run_status(StillWorld(world, open_place, self._polled_etcd))
+        world.note(Questioned(world.now, place, said, reference, self.truth.read()))
+
+    # --- the forecast of `status`, for a caller that reaches everything ---------------------------------------------
+
+    def take_status_if_due(self) -> None:
+        """Is called after each cycle."""
+        acknowledged = self._world.record.acknowledged
+        if acknowledged and self._world.now - max(acknowledged[-1][0], self._status_taken_at) > EVERY:
+            self.take_status()
+
+    def take_status(self) -> None:
+        world = self._world
+        self._status_taken_at = world.now
+        with still_world.without_waiting():
+            said = commands.run_status(StillWorld(world, Place(min(world.nodes)), self._polled_etcd))
+        leader = stored.holder(world.shared_store) or ""
+        ttl = stored.ttl(world.shared_store)
+        world.note(StatusTaken(world.now, said.level, leader, said.failover, said.candidates, said.lossless, ttl))
 
 
-def _answer(node: Any) -> PeerStatus:
-    """The answer to a request for details, for which the server is asked for its positions."""
-    if not node.listens or node.frozen:
-        return PeerStatus(node.name, False, problem="no answer", unserved=node.host_up and not node.listens)
-    snapshot = node.agent.services.published_state.read()
-    positions = node.server.positions()
-    if positions is not None:
-        snapshot = replace(snapshot, view=replace(snapshot.view, server=snapshot.view.server.at(positions)))
-    body = api_status.status(snapshot, node.clock.now(), detailed=True, current=positions is not None)
-    return schema.read_status(node.name, json.dumps(body, default=str), formatdate(node.clock.wall(), usegmt=True))
-
-
-def take(world: Any) -> None:
-    """Notes the verdict on the cluster."""
-    nodes = world.nodes
-    cluster = ClusterStore(InprocStore(world.shared_store, "operator", world.clock), "sim").read(budget=Seconds(1))
-    known = (nodes[each.name] for each in health.with_silent(cluster) if each.name in nodes)
-    answers = tuple(map(_answer, known))
-    leader = cluster.leader_name or ""
-    hidden = leader in nodes and not any(each.answered for each in answers if each.name == leader)
-    listening = hidden and nodes[leader].server.running and not nodes[leader].server.still
-    now = datetime.fromtimestamp(world.clock.wall(), UTC)
-    found = judge.judge(Reading("sim", now, cluster, answers=answers, listening=frozenset({leader} if listening else ())))
-    text, candidates, lossless = found.failover
-    world.note(StatusTaken(world.now, found.level, leader, text, candidates, lossless, cluster.settings.ttl))
+def _draw_place(world: Any, rng: random.Random) -> Place:
+    names = tuple(world.nodes)
+    host = rng.choice(names)
+    place = Place(host, world.nodes[host].reaches_dcs, is_busy=rng.random() < 0.25)
+    obstacles = ({}, {}, {"reaches_dcs": False}, {"closed_ports": (rng.choice(names),)}, {"closed_ports": names})
+    if rng.random() < 0.2:
+        return place._replace(reaches_dcs=True, has_access_file=True, closed_ports=rng.choice(((), (), (host,))))
+    if rng.random() < 0.3:
+        # Patroni 3.0.2 has no quorum commit.
+        version = rng.choice(patroni_model.VERSIONS[: 1 if Mode.QUORUM in world.record.modes else None])
+        place = place._replace(patroni_members=rng.choice((names, names, (rng.choice(names),))), patroni_version=version)
+    return place._replace(**rng.choice(obstacles))

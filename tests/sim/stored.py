@@ -1,7 +1,7 @@
 """What the store holds, as the checkers' record tells of it: a look from outside, without a member's way to the store."""
 
 from pgctl.dcs import keys
-from pgctl.model import events
+from pgctl.model import events, settings
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History
@@ -41,6 +41,10 @@ def histories(shared_store: SharedStore) -> tuple[events.Journal, History]:
 def paused(shared_store: SharedStore) -> bool:
     config = cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}") or {}
     return config.get("pause") is True
+
+
+def ttl(shared_store: SharedStore) -> float:
+    return settings.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0].ttl
 
 
 def revision(shared_store: SharedStore, key: str) -> int:

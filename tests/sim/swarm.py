@@ -20,6 +20,7 @@ TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_
 FIRST_WITH_SITES = 1000
 """Earlier seeds have neither sites nor batch jobs, because tests rely on what they play."""
 FIRST_WITH_RESTARTS = 2000
+QUESTIONS = 4
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True)
 
@@ -74,7 +75,7 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
     if mode is Mode.SWARM:
-        return with_scheduled_restart(seed, busy(seed, in_sites(seed, draw(seed, more))))
+        return replace(with_scheduled_restart(seed, busy(seed, in_sites(seed, draw(seed, more)))), questions=QUESTIONS)
     return generators.draw(seed, mode, more=more)
 
 

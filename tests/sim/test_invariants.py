@@ -8,9 +8,11 @@ import pytest
 from pgctl.model import events as journal
 from pgctl.model.events import Journal, Refused
 from pgctl.model.history import History
+from pgctl.model.server import Phase
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
 from tests.sim.checkers import INVARIANTS, Result
+from tests.sim.checks import statements
 from tests.sim.checks.journal import EPOCH
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
@@ -38,6 +40,7 @@ from tests.sim.record_agents import (
     UnexpectedError,
     WaitingDelayed,
 )
+from tests.sim.record_statements import CHECK, STATUS, MemberTruth, Place, Questioned, Row, Said, Truth
 from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, results
 
 
@@ -64,6 +67,7 @@ def counterexamples() -> dict[str, list[Record]]:
         *((invariant, agents.case(mode, *tried, *breaking)) for invariant, mode, tried, breaking in agents.CASES),
         *OTHERS.items(),
         *OF_STATUS,
+        *OF_STATEMENTS,
     ):
         found[invariant].append(each)
     return found
@@ -131,6 +135,21 @@ OF_STATUS = (
     ("failover goes as predicted", record(*A_LEADS, StatusTaken(4.5, "healthy", "a", "ready, to b", ("b",)), LOSS)),
     ("failover goes as predicted", record(*FAILOVER, StatusTaken(4.5, "degraded", "a", "not possible"), LOSS)),
     ("no data loss comes true", record(*FAILOVER, StatusTaken(4.5, "healthy", "a", "ready, to b", ("b",), True), LOSS)),
+)
+
+
+def questioned(*said: Said) -> Record:
+    """The commands say that of a sound cluster, in which a is the primary."""
+    primary = MemberTruth(Phase.PRIMARY, streams=False, commits=True, has_lock=True, had_lock_last=True)
+    truth = Truth({"a": {primary: 0.0}, "b": {MemberTruth(): 0.0}})
+    return record(*A_LEADS, Questioned(4.0, Place("a"), said, said[0], truth))
+
+
+OF_STATEMENTS = (
+    (statements.TRUE, questioned(Said(STATUS, level="down"))),
+    (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Last Leader", "streaming"),)))),
+    (statements.CONSISTENT, questioned(Said(STATUS, level="unknown"), Said(CHECK))),
+    (statements.DEFINITE, questioned(Said(STATUS, level="unknown"))),
 )
 COUNTEREXAMPLES = counterexamples()
 

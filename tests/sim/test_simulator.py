@@ -5,6 +5,7 @@ import os
 import pytest
 
 from tests.sim.checkers import INVARIANTS, Result
+from tests.sim.checks import statements
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import LIVE, STALL, UPGRADE, Mode
@@ -25,6 +26,7 @@ STRANDED = Plan(
 )
 """b leads, and follows a foreign timeline after its demotion. The others are tagged nofailover."""
 RARE = {
+    **{each.name: Plan(5.0, "", (), questions=1) for each in statements.INVARIANTS},
     "no checkpoint delays synchronous commits": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),
     "a switchover waits for replay": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),
     "a rewind finds its WAL": busy_plan(DIRTY, Act(20, "lose host", LEADER, 40)),

@@ -53,6 +53,8 @@ class World:
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False
+    questioner: Any = None
+    """It asks pgctl about the cluster, if the plan says so (`status_model`)."""
     effects_left: int = 0
     """After so many effects more, whoever does the last of them dies; 0: nobody does."""
 
