@@ -27,7 +27,9 @@ from pgctl.model import health, states
 from pgctl.model import picture as pictures
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
+from pgctl.model.picture import Picture
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import parts
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
 from pgctl.verdict import availability
@@ -75,8 +77,19 @@ def lagging(view: ReadView) -> str | None:
 
 
 def _problems_of_others(view: View, cluster: Cluster) -> str | None:
-    found = availability.problems_by_member(pictures.draw(cluster))
+    picture = pictures.draw(cluster)
+    found = {**_perhaps_behind(picture), **availability.problems_by_member(picture)}
     return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
+
+
+def _perhaps_behind(picture: Picture) -> dict[str, list[str]]:
+    """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
+    cluster = picture.cluster
+    awaited = (each for each in picture.members.values() if not health.catches_up_later(each.member))
+    unknown = (each.member for each in awaited if each.lag.receive is None)
+    bounds = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
+    limit = cluster.settings.maximum_lag_on_failover
+    return {name: [f"{name} may be {show_bytes(most)} behind"] for name, most in bounds.items() if most > limit}
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
