@@ -194,8 +194,12 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
     answers = [answer for answer in reading.answers if answer.answered]
     if any(answer.failsafe for answer in answers):
         return "it has lately asked the standbys to continue in failsafe mode"
-    if cluster is not None and cluster.members and not answers and (settings.failsafe_mode or settings.pause):
-        return f"it needs no leader lock in {'maintenance' if settings.pause else 'failsafe'} mode, and no agent answers"
+    if cluster is not None and settings.pause and not answers:
+        return "it needs no leader lock in maintenance mode, and no agent answers"
+    topology = cluster.failsafe if cluster is not None and settings.failsafe_mode else None
+    agent_has_ended = of_leader is not None and (of_leader.unserved or of_leader.other_agent)
+    if topology and not agent_has_ended and not any(answer.name in topology for answer in answers):
+        return "it needs no leader lock in failsafe mode, and no member answers that would know"
     may_stream = any(
         each.streams is not False for each in reading.picture.members.values() if each.source is not Source.NONE
     )

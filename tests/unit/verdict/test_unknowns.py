@@ -18,6 +18,7 @@ from tests.unit.verdict.readings import healthy, read
 
 PAIR = site.cluster("a", "b", leader="a")
 WITHOUT_A = site.cluster("b", "c", leader=None, sync=SyncState("a"), status=Status(END, retain_slots=("a",)))
+FAILSAFE_WITH_B = WITHOUT_A._replace(settings=Settings(failsafe_mode=True), failsafe={"a": "", "b": ""})
 HANGS = {"looked_age_s": 45.0, "rule": "follow.90", "current_lsn": False}
 
 
@@ -44,7 +45,9 @@ def at(cluster, name, position):
         (read(WITHOUT_A), "down"),
         (reporting(read(WITHOUT_A), "bc", failsafe_mode_is_active=True), "unknown"),
         (read(WITHOUT_A._replace(settings=Settings(pause=True))), "unknown"),
-        (read(WITHOUT_A._replace(settings=Settings(failsafe_mode=True)), lost="bc"), "unknown"),
+        (read(WITHOUT_A._replace(settings=Settings(pause=True), members=())), "unknown"),
+        (read(FAILSAFE_WITH_B, lost="b"), "unknown"),
+        (read(FAILSAFE_WITH_B, lost="c"), "down"),
         (without_dcs(healthy(), lost="a"), "down"),
         (without_dcs(healthy(), lost="a", listening=frozenset("a")), "unknown"),
         (without_dcs(site.cluster("b", "c", leader=None)), "unknown"),
