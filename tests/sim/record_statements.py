@@ -90,6 +90,7 @@ class MemberTruth(NamedTuple):
     reaches_dcs: bool = True
     has_key: bool = True
     loop_hangs: bool = False
+    has_logical_slot: bool = False
     has_job: bool = False
     has_fault: bool = False
     """A fault is at work on its host, its server, its agent or its links."""

@@ -68,6 +68,7 @@ class TruthLog:
             reaches_dcs=node.reaches_dcs,
             has_key=f"members/{node.name}" in world.shared_store.rows,
             loop_hangs=node.alive and world.now < node.agent.process.held_until.get(LOOP, 0.0),
+            has_logical_slot=bool(server.logical),
             has_job=node.alive and node.agent.services.jobs.running is not None,
             has_fault=node.has_fault or bool(node.slow_store or world.cut_links or world.cut_ways),
         )

@@ -270,7 +270,9 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     has_candidate = bool(standbys - record.nofailover - record.nosync)
     lacks_member = any(isinstance(act, ActBegan) and act.kind == "gone member" for act in record.events)
     are_sound = all(_stayed(truth, name, _is_sound, age) for name in truth.members)
-    return is_open and is_calm and has_candidate and are_sound and not lacks_member
+    have_slots = all(_stayed(truth, name, lambda member: member.has_logical_slot, age) for name in truth.members)
+    lacks_slot = Mode.LOGICAL in record.modes and not have_slots
+    return is_open and is_calm and has_candidate and are_sound and not lacks_member and not lacks_slot
 
 
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
