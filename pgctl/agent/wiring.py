@@ -47,7 +47,7 @@ from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import MemberConfig
-from pgctl.model import addresses, health, sync
+from pgctl.model import addresses, membership, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import NOT_REPEATED, Subject
@@ -226,7 +226,7 @@ class Agent:
     def _is_cluster_whole(self) -> bool:
         """Returns whether the DCS answers, a leader runs, and no member is missing."""
         cluster = self.services.published_state.last_view.cluster
-        return cluster is not None and health.is_leading(cluster.leader_member) and not health.silent(cluster)
+        return cluster is not None and membership.is_leading(cluster.leader_member) and not membership.silent(cluster)
 
     def _tasks(self) -> list[Task]:
         """Returns the table of tasks: those of the core, then those of each feature."""

@@ -11,7 +11,7 @@ from collections.abc import Collection
 
 from pgctl.backup import plain_restore
 from pgctl.backup.contents import Archive, Contents
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.settings import Settings
@@ -80,9 +80,9 @@ def _counted(run: Run, before: Run | None) -> Run:
 
 def testers(cluster: Cluster) -> tuple[str, ...]:
     """The members that may test a restore: the standbys that stream, or a leader that is the only member."""
-    if len(health.with_silent(cluster)) == 1:
-        return tuple(member.name for member in cluster.members if health.is_leading(member))
-    standbys = (each.name for each in cluster.members if each.name != cluster.leader_name and health.is_streaming(each))
+    if len(membership.with_silent(cluster)) == 1:
+        return tuple(member.name for member in cluster.members if membership.is_leading(member))
+    standbys = (each.name for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
     return tuple(name for name in standbys if not cluster.upgrade.apart(name))
 
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from pgctl.backup.contents import Archive
 from pgctl.config.sections import Configuration
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import nothing
 from pgctl.model.values import json_values
@@ -62,7 +62,7 @@ def of(settings: Mapping[str, object], own: Configuration, ca_certificate: str =
 
 def with_members(service: Service, cluster: Cluster) -> Service:
     """Returns the service with the cluster's name, and the addresses of its members."""
-    reachable = (each for each in health.with_silent(cluster) if each.api_url)
+    reachable = (each for each in membership.with_silent(cluster) if each.api_url)
     members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in reachable}
     return service._replace(scope=cluster.scope, members=members)
 

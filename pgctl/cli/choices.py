@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 import click
 
 from pgctl.cli.context import CommandContext
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 
@@ -57,5 +57,5 @@ def _cluster_names(context: CommandContext) -> tuple[str, ...]:
 def _member_names(context: CommandContext, scope: str | None) -> tuple[str, ...]:
     with closing(context), suppress(PgctlError):
         cluster = context.store(context.scope(scope)).read(budget=BUDGET)
-        return tuple(sorted(member.name for member in health.with_silent(cluster)))
+        return tuple(sorted(member.name for member in membership.with_silent(cluster)))
     return ()

@@ -21,7 +21,7 @@ from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
@@ -207,7 +207,7 @@ class CommandContext:
     def read_cluster(self, name: str | None = None, *, journal: bool = True) -> Cluster:
         """Reads the cluster as `read_keys` does. If a standby's key cannot say whether it streams, its upstream is asked."""
         cluster = self.read_keys(name, journal=journal)
-        upstreams = {each.tags.replicatefrom for each in cluster.members if health.omits_stream(each)}
+        upstreams = {each.tags.replicatefrom for each in cluster.members if membership.omits_stream(each)}
         if not upstreams:
             return cluster
         asked = [each for each in cluster.members if each.name in upstreams or each.name == cluster.leader_name]

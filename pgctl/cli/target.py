@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.model import addresses, health
+from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role
 from pgctl.primitives.errors import PgctlError, UsageError
@@ -12,7 +12,7 @@ from pgctl.primitives.spelling import did_you_mean
 
 def registered(cluster: Cluster) -> frozenset[str]:
     """Returns the names of all members, including unreachable ones."""
-    return frozenset(member.name for member in health.with_silent(cluster))
+    return frozenset(member.name for member in membership.with_silent(cluster))
 
 
 def read_target(
@@ -102,7 +102,7 @@ def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any
 
     Raises PgctlError for an unknown name, and UsageError when a named member has another role.
     """
-    members = sorted(health.with_silent(cluster), key=lambda member: member.name)
+    members = sorted(membership.with_silent(cluster), key=lambda member: member.name)
     known = [member.name for member in members]
     if unknown := [name for name in dict.fromkeys(names) if name not in known]:
         quoted = ", ".join(f'"{name}"' for name in unknown)
@@ -124,7 +124,7 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     selected = select_members(cluster, (name,) if name else (), role or ("any" if name else "leader"))
     places = [(member.name, addresses.host_port(member.conn_url or "")) for member in selected]
     found = tuple((member, place[0], place[1]) for member, place in places if place)
-    if not found and selected and selected[0].state == health.SILENT:
+    if not found and selected and selected[0].state == membership.SILENT:
         raise PgctlError(
             f"the address of {selected[0].name} is not known, as it is unreachable", hint="Look at pgctl-agent on its host."
         )

@@ -17,7 +17,7 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadLeaderSyncNames, ReadUpstreamHistory
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
 from pgctl.model.server import Phase
@@ -48,7 +48,7 @@ def _peers(view: View) -> AskPeers | None:
         former = view.recall(Vacancy).former_leader
         last = view.cluster.member(former) if former else None
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
-        heard = last is not None and not health.is_leading(last)
+        heard = last is not None and not membership.is_leading(last)
         may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
         unheard = not (heard or may_write)
         if former and unheard:

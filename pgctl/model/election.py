@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_assessment, hazards, health, replay, states
+from pgctl.model import data_assessment, hazards, membership, replay, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.data_assessment import Assessment, DataState
 from pgctl.model.failover_request import FailoverRequest
@@ -214,7 +214,7 @@ def stored_status(member: Member) -> PeerStatus:
         reachable=member.state in (State.RUNNING, State.RESTORED),
         role=member.role,
         state=member.state,
-        primary=health.is_leading(member),
+        primary=membership.is_leading(member),
         lsn=member.xlog_location,
         replayed=member.replay_lsn,
         replay_hangs=member.replay_hangs,
@@ -357,7 +357,7 @@ def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> I
         return
     if leader.senders is None:
         # The primary cannot be asked, so the standby's word does until the final positions are compared.
-        is_connected = health.is_streaming(stored)
+        is_connected = membership.is_streaming(stored)
     else:
         is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
     if not is_connected:

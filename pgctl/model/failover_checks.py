@@ -8,7 +8,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import agent_links, election, hazards, health, request_conflicts, sites, sync_candidate, sync_eligibility
+from pgctl.model import (
+    agent_links,
+    election,
+    hazards,
+    membership,
+    request_conflicts,
+    sites,
+    sync_candidate,
+    sync_eligibility,
+)
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -218,7 +227,7 @@ def _at_once(case: _Case) -> Iterator[Rejection]:
     if request.switchover and case.plain_sync and (own := _stays_asynchronous(case)):
         yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
     if request.candidate and not cluster.member(request.candidate):
-        known = request.candidate in health.silent(cluster)
+        known = request.candidate in membership.silent(cluster)
         own = f"{request.candidate} is unreachable" if known else f"{request.candidate} is not a member"
         yield Rejection(412, "candidate does not exists", _known(case), own)
     if case.plain_sync and not request.candidate and not listed:

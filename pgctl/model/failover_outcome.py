@@ -21,7 +21,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model import data_assessment, health
+from pgctl.model import data_assessment, membership
 from pgctl.model import election as elections
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
@@ -163,7 +163,9 @@ def _settled(election: Election, member: PeerStatus) -> PeerStatus:
     if not member.reachable:
         return member
     cluster = election.cluster
-    follows_leader = cluster.leader is not None and not member.primary and health.is_streaming(cluster.member(member.name))
+    follows_leader = (
+        cluster.leader is not None and not member.primary and membership.is_streaming(cluster.member(member.name))
+    )
     confirmed = cluster.status.slots.get(slot_name(member.name), 0) if follows_leader else 0
     lsn = max(data_assessment.received(member, election.leader), confirmed)
     return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True)
@@ -243,7 +245,7 @@ def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> 
     history = election.cluster.history.lines
     last_promoted = history[-1].leader if history else ""
     if other.reachable or other.wal_end is None:
-        was_leader = last_promoted == other.name if history else health.is_leading(election.cluster.member(other.name))
+        was_leader = last_promoted == other.name if history else membership.is_leading(election.cluster.member(other.name))
         return other.unserved and election.seen_leader is None and was_leader
     if other.wal_end != UNKNOWN_END:
         return other.wal_end.lsn > member.position

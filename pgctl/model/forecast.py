@@ -13,10 +13,10 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Election
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.health import is_streaming
 from pgctl.model.member import Member
+from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Lag
+from pgctl.model.picture import WalLag
 from pgctl.primitives.units import show_bytes, show_duration
 
 NO_WAIT = "Writes will not pause."
@@ -106,9 +106,9 @@ def of_switchover(
     return Forecast(action, steps, _refused_already(candidate), loss)
 
 
-def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> Lag:
+def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> WalLag:
     shown = pictures.draw(cluster, statuses.values()).members.get(name)
-    return shown.lag if shown else Lag()
+    return shown.lag if shown else WalLag()
 
 
 def loss_with_all_wal(lost: Sequence[str]) -> str:

@@ -6,7 +6,7 @@ The leader of a standby cluster is compared with its remote primary by the same 
 
 from enum import StrEnum
 
-from pgctl.model import health, sync_eligibility
+from pgctl.model import membership, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
@@ -54,7 +54,7 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
     """Returns the hazard that only the leader of a standby cluster can have: the former primary will not confirm commits."""
     settings = cluster.settings
     is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
-    standbys = (each for each in cluster.members if each.name != cluster.leader_name and health.is_streaming(each))
+    standbys = (each for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
     if settings.standby_cluster is None or not is_strict or any(map(sync_eligibility.may_be_synchronous, standbys)):
         return None
     return Hazard.NO_SYNCHRONOUS_STANDBY

@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
-from pgctl.model import health, sync
 from pgctl.model import lsn as lsns
+from pgctl.model import membership, sync
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
@@ -38,7 +38,7 @@ class Source(StrEnum):
     NONE = "none"
 
 
-class Lag(NamedTuple):
+class WalLag(NamedTuple):
     """A standby has yet to receive, and to replay, so many bytes of the leader's WAL."""
 
     receive: int | None = None
@@ -55,7 +55,7 @@ class MemberPicture(NamedTuple):
     age: float | None = None
     """The state is at most so many seconds old."""
     streams: bool | None = None
-    lag: Lag = Lag()
+    lag: WalLag = WalLag()
 
     @property
     def name(self) -> str:
@@ -76,7 +76,7 @@ class Picture(NamedTuple):
         """Returns a member's state as the tables show it."""
         shown = self.members[name]
         if shown.source is Source.NONE:
-            return health.SILENT
+            return membership.SILENT
         is_standby = name != self.cluster.leader_name
         return (is_standby and shown.member.replication_state) or shown.member.state
 
@@ -92,8 +92,8 @@ def draw(
     results = {status.name: status for status in asked}
     answers = {name: status for name, status in results.items() if status.answered}
     keys = {str(member.name): member for member in cluster.members}
-    last_leader = health.last_leader(cluster)
-    known = health.with_silent(cluster)
+    last_leader = membership.last_leader(cluster)
+    known = membership.with_silent(cluster)
     if not dcs_answers:
         cluster = _without_dcs(cluster, answers)
 
@@ -168,7 +168,7 @@ def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture
     streams = _streams(cluster, member, answers, says=stream is not None)
     age = answer.report.looked_age_s or 0.0
     if _has_old_positions(answer):
-        lag = Lag(at_least=_lag_stored(cluster, member).at_least)
+        lag = WalLag(at_least=_lag_stored(cluster, member).at_least)
     else:
         lag = _lag_now(cluster, answer, answers)
     return MemberPicture(_with_stream(member, streams), Source.ANSWER, age, streams, lag)
@@ -177,7 +177,7 @@ def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture
 def _by_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
     # The key of a server that hangs says "running", and has nothing that needs a query.
     was_queried = bool(member.replication_state or member.xlog_location)
-    streams = _streams(cluster, member, answers, says=was_queried and not health.omits_stream(member))
+    streams = _streams(cluster, member, answers, says=was_queried and not membership.omits_stream(member))
     return MemberPicture(
         _with_stream(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_stored(cluster, member)
     )
@@ -186,7 +186,7 @@ def _by_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture
 def _streams(cluster: Cluster, member: Member, answers: Answers, *, says: bool) -> bool | None:
     """Goes by what the member `says`, and otherwise by pg_stat_replication of its upstream."""
     if says or member.state != State.RUNNING or member.role == Role.PRIMARY:
-        return health.is_streaming(member)
+        return membership.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster
     recent = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
@@ -206,18 +206,18 @@ def _with_stream(member: Member, streams: bool | None) -> Member:
     return member._replace(replication_state="streaming") if streams and not member.replication_state else member
 
 
-def _lag_now(cluster: Cluster, standby: PeerStatus, answers: Answers) -> Lag:
+def _lag_now(cluster: Cluster, standby: PeerStatus, answers: Answers) -> WalLag:
     """Returns the lag of a standby that has answered. The leader's position in the DCS is older, and gives a lower bound."""
     if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
-        return Lag()
+        return WalLag()
     leader = answers.get(cluster.leader_name or "") or next((each for each in answers.values() if each.primary), None)
     flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
     received = max((standby.lsn, *flushed))
     at_least = lsns.lag(cluster.status.optime, received)
     if leader is None or not leader.lsn or _has_old_positions(leader):
-        return Lag(at_least=at_least)
+        return WalLag(at_least=at_least)
     replay = lsns.lag(leader.lsn, standby.replayed) if standby.replayed else None
-    return Lag(lsns.lag(leader.lsn, received), replay, at_least)
+    return WalLag(lsns.lag(leader.lsn, received), replay, at_least)
 
 
 def _has_old_positions(answer: PeerStatus) -> bool:
@@ -225,21 +225,21 @@ def _has_old_positions(answer: PeerStatus) -> bool:
     return answer.report.is_detailed and not answer.report.current_lsn and bool(answer.report.looked_age_s)
 
 
-def _lag_stored(cluster: Cluster, member: Member) -> Lag:
+def _lag_stored(cluster: Cluster, member: Member) -> WalLag:
     """Returns the lag when the leader last wrote `/status`. A standby's key can prove that it has WAL, but not the lack."""
     end = cluster.status.optime
     received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
     if member.name == cluster.leader_name or not end or not received:
-        return Lag()
+        return WalLag()
     # The leader's slot follows only a standby that streams from the leader itself.
-    uses_slot = health.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
+    uses_slot = membership.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
     if confirmed is None and received < end:
-        return Lag()
+        return WalLag()
     receive = lsns.lag(end, max(received, confirmed or 0))
-    if not health.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
-        return Lag(at_least=receive)
+    if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
+        return WalLag(at_least=receive)
     if not member.replay_lsn:
-        return Lag(receive, None, receive)
+        return WalLag(receive, None, receive)
     unreplayed = received - member.replay_lsn
-    return Lag(receive, min(receive + unreplayed, lsns.lag(end, member.replay_lsn)), receive)
+    return WalLag(receive, min(receive + unreplayed, lsns.lag(end, member.replay_lsn)), receive)

@@ -6,7 +6,7 @@ This is about what a member is configured to be. Whether it streams, and confirm
 
 from typing import Protocol
 
-from pgctl.model import health, sync
+from pgctl.model import membership, sync
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Tags
 
@@ -31,7 +31,7 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
     if own := _own_obstacle(member):
         return own
     upstream = member.tags.replicatefrom or member.name
-    cascades = upstream not in (member.name, cluster.leader_name) and health.is_streaming(cluster.member(upstream))
+    cascades = upstream not in (member.name, cluster.leader_name) and membership.is_streaming(cluster.member(upstream))
     return f"streams from {upstream} by its tag replicatefrom" if cascades else None
 
 

@@ -1,7 +1,7 @@
 """How a major upgrade stands, as far as the DCS shows it. Pure."""
 
-from pgctl.model import health
 from pgctl.model import lsn as lsns
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import Step
 from pgctl.primitives.units import show_bytes
@@ -12,7 +12,7 @@ def lag(cluster: Cluster) -> int | None:
 
     Only a primary that runs writes its own position and those of its slots as of one moment.
     """
-    if not health.is_leading(cluster.leader_member):
+    if not membership.is_leading(cluster.leader_member):
         return None
     reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps(slot)), default=None)
     return None if reached is None else lsns.lag(cluster.status.optime, reached)
@@ -22,7 +22,7 @@ def keeper_state(cluster: Cluster) -> str:
     """Says how the member that is kept for a rollback follows, after its name in a sentence."""
     if cluster.member(cluster.upgrade.keeper) is None:
         return "is unreachable"
-    if not health.is_leading(cluster.leader_member):
+    if not membership.is_leading(cluster.leader_member):
         return "has no primary to follow"
     behind = lag(cluster)
     return f"is {show_bytes(behind)} behind" if behind else "follows"

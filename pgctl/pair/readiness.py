@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model import hazards, health, partner
+from pgctl.model import hazards, membership, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
 from pgctl.model.hazards import Hazard
@@ -179,4 +179,4 @@ def why_no_new_partner(cluster: Cluster) -> str | None:
         return f"{cluster.scope} is a standby cluster itself"
     if cluster.upgrade.open or cluster.upgrade.keeper:
         return f"a major upgrade of {cluster.scope} is under way"
-    return None if health.is_leading(cluster.leader_member) else f"{cluster.scope} has no primary"
+    return None if membership.is_leading(cluster.leader_member) else f"{cluster.scope} has no primary"

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Role
 from pgctl.model.partner import Link, Report
@@ -158,7 +158,7 @@ def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     leader = cluster.leader_member
     if remote is None or not (remote.host or remote.port) or leader is None or leader.role != Role.STANDBY_LEADER:
         return
-    if health.is_leading(leader) and not (health.is_streaming(leader) or leader.tags.nostream or leader.delayed_by):
+    if membership.is_leading(leader) and not (membership.is_streaming(leader) or leader.tags.nostream or leader.delayed_by):
         yield Finding(
             f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
             f"its leader {leader.name} does not stream",

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from pgctl.model import addresses, health
+from pgctl.model import addresses, membership
 from pgctl.model import lsn as lsns
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster, Leader, Revision
@@ -86,5 +86,5 @@ def _read_member(scope: str, name: str, row: Mapping[str, object]) -> Member:
     host = json_values.text(row.get("host"))
     url = addresses.postgres_url(host, json_values.integer(row.get("port")) or 5432) if host else None
     return member_document.from_mapping(name, {**row, "conn_url": url})._replace(
-        state=health.SILENT, cluster=ClusterId(scope)
+        state=membership.SILENT, cluster=ClusterId(scope)
     )

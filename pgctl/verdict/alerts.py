@@ -17,7 +17,7 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model import event_text, health
+from pgctl.model import event_text, membership
 from pgctl.model.events import STOPS, Event
 from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
@@ -283,7 +283,7 @@ def _verdict(reading: Reading) -> Verdict:
 def _was_stopped(reading: Reading) -> bool:
     """Returns whether an operator has shut down the last leader's server in maintenance mode, as `pgctl stop` does."""
     cluster = reading.cluster
-    leader = cluster.member(health.last_leader(cluster)) if cluster is not None and cluster.settings.pause else None
+    leader = cluster.member(membership.last_leader(cluster)) if cluster is not None and cluster.settings.pause else None
     if leader is None or leader.state == State.RUNNING or not leader.recent_events:
         return False
     last = leader.recent_events[-1]

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from pgctl.model import health, states
+from pgctl.model import membership, states
 from pgctl.model.member import Member, State
 from pgctl.model.picture import MemberPicture, Picture, Source
 from pgctl.primitives.units import show_bytes
@@ -39,7 +39,7 @@ def _leader_problems(picture: Picture) -> list[str]:
         return [f"{name} holds the leader lock and {_why_no_key(picture.members.get(name))}"]
     if leader.state != State.RUNNING:
         return [_with_problems(f"the leader {name} {states.predicate(leader.state)}", leader)]
-    if not health.is_leading(leader):
+    if not membership.is_leading(leader):
         return [_with_problems(f"{name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
     return _own_problems(leader)
 
@@ -48,7 +48,7 @@ def _standby_problems(picture: Picture, member: Member) -> list[str]:
     shown = picture.members[member.name]
     if member.state != State.RUNNING:
         return [_with_problems(f"{member.name} {states.predicate(member.state)}", member)]
-    if health.catches_up_later(member):
+    if membership.catches_up_later(member):
         return _own_problems(member)
     if shown.streams is False and not member.tags.nostream:
         return [_with_problems(f"{member.name} does not stream", member)]

@@ -7,7 +7,7 @@ from pgctl.model import (
     election,
     error_messages,
     forecast,
-    health,
+    membership,
     restarts,
     settings,
     upgrade_status,
@@ -79,7 +79,7 @@ def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> F
 
 
 def _is_in_service(member: Member | None) -> bool:
-    return health.is_streaming(member) or health.is_leading(member)
+    return membership.is_streaming(member) or membership.is_leading(member)
 
 
 def _failure(cluster: Cluster, reading: Reading, name: str) -> ErrorMessage | None:
@@ -148,7 +148,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         )
     if able := reading.outcome.candidates:
         return f"wait for {' or '.join(able)} to take over. If that does not happen, `{explain}` says why"
-    synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
+    synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in membership.silent(cluster))
     complete = dict.fromkeys((reading.last_leader or "the former primary", *synchronous))
     running = {name for name, shown in reading.picture.members.items() if shown.source is not Source.NONE}
     if absent := [name for name in complete if name not in running]:
@@ -180,7 +180,7 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
-    is_waiting = member.state == State.RUNNING and not health.is_streaming(member) and name != cluster.leader_name
+    is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"
     if is_waiting and name in reading.by_name and reading.by_name[name].report.new_binaries:
@@ -189,7 +189,7 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return failures.KEEPS_TRYING.format(member=name)
     if name == cluster.leader_name or member.problems:
         return f"look for the cause in the server's log and in {logs}"
-    if not health.is_streaming(member):
+    if not membership.is_streaming(member):
         return f"look for the cause in the server's log and in {logs}. The agent has found no message about it"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{sending}`"
@@ -213,7 +213,7 @@ def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     for name, problems in _problems(cluster, reading).items():
         member = cluster.member(name)
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
-        only_waits = is_sound and not has_upstream and not health.is_streaming(member)
+        only_waits = is_sound and not has_upstream and not membership.is_streaming(member)
         for problem in problems if name not in ("", cluster.leader_name) else ():
             yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else ())
 
@@ -226,9 +226,9 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
     gone = "its agent has not reported to the DCS for longer than the ttl" + _kept_slot(cluster, name)
     if answer is None or not answer.answered:
         unheard = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
-        return gone if name in health.silent(cluster) else unheard
+        return gone if name in membership.silent(cluster) else unheard
     says = f"its agent reports the role {answer.role or 'unknown'} and the state {answer.state or 'unknown'}"
-    return f"{gone}, but {says}" if name in health.silent(cluster) else says
+    return f"{gone}, but {says}" if name in membership.silent(cluster) else says
 
 
 def _kept_slot(cluster: Cluster, name: str) -> str:
@@ -242,7 +242,7 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     outcome = reading.outcome
     if cluster.leader_name is None or outcome.candidates or reading.in_doubt:
         return
-    alone = len(cluster.members) < 2 and not health.silent(cluster)
+    alone = len(cluster.members) < 2 and not membership.silent(cluster)
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(outcome.blockers.items()) if blocker)
     yield Finding(
         f"no member could take over from {cluster.leader_name}",

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from pgctl.model import agent_advice, error_messages, health
+from pgctl.model import agent_advice, error_messages, membership
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import Role, State
 from pgctl.model.observations import WalPositions
@@ -39,7 +39,7 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Findin
 
     `from_here` selects those for which the picture goes by the DCS, because they may be unreachable only for the caller.
     """
-    silent = health.silent(reading.cluster) if reading.cluster else {}
+    silent = membership.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         shown = reading.picture.members.get(answer.name)
         by_key = shown is not None and shown.source is Source.DCS

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import hazards, health, sync_eligibility
+from pgctl.model import hazards, membership, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
@@ -51,7 +51,7 @@ def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
     shown = reading.picture.members.get(name)
     if shown is not None and shown.source is not Source.NONE:
         return shown.streams is not False
-    return member is not None and (health.is_streaming(member) or health.omits_stream(member))
+    return member is not None and (membership.is_streaming(member) or membership.omits_stream(member))
 
 
 def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
@@ -101,7 +101,7 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
 
 def _missing(cluster: Cluster, name: str) -> list[str]:
     """The other standbys that are meant to stream."""
-    others = (each for each in health.with_silent(cluster) if each.name not in (name, cluster.leader_name))
+    others = (each for each in membership.with_silent(cluster) if each.name not in (name, cluster.leader_name))
     return [each.name for each in others if not each.tags.nostream]
 
 

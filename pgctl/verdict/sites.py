@@ -7,7 +7,7 @@ If the primary is in the lost site, the election is held without the members the
 from collections.abc import Iterator, Mapping, Set
 from typing import NamedTuple
 
-from pgctl.model import failover_outcome, health, sites, sync_eligibility
+from pgctl.model import failover_outcome, membership, sites, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.peer_status import PeerStatus
@@ -115,5 +115,5 @@ def _commits_would_wait(reading: Reading, cluster: Cluster, no_standbys: Set[str
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return False
     others = (member for member in cluster.members if member.name not in no_standbys)
-    streaming = (member for member in others if health.is_streaming(member) and reading.statuses[member.name].reachable)
+    streaming = (member for member in others if membership.is_streaming(member) and reading.statuses[member.name].reachable)
     return not any(sync_eligibility.may_be_synchronous(member) for member in streaming)

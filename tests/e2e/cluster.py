@@ -27,8 +27,8 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.model import health
 from pgctl.model import lsn as lsns
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster as State
 from pgctl.model.member import Member
 from pgctl.primitives.clock import SystemClock
@@ -371,7 +371,7 @@ class Cluster:
         if self._killed & wanted:
             return False
         state = self.read()
-        if state is None or not health.complete(state, wanted):
+        if state is None or not membership.complete(state, wanted):
             return False
         # A stream begins at the start of a segment, so a standby that has WAL of its own beyond the leader's streams, too.
         ahead = {each.name for each in state.members if (each.replay_lsn or 0) > (each.receive_lsn or 0)}

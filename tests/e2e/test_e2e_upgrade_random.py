@@ -17,7 +17,7 @@ from typing import NamedTuple
 import psycopg2
 import pytest
 
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.upgrade import Step, UpgradePlan
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_e2e_upgrade_live import version
@@ -166,7 +166,7 @@ def disturb(cluster: Cluster, application: Application, drawn: Round) -> None:
 def settled(cluster: Cluster) -> bool:
     """Whether the upgrade is over, and all members stream but one that keeps the former version."""
     now = cluster.read()
-    if now is None or now.upgrade.open or not health.complete(now, set(cluster.names) - {now.upgrade.keeper}):
+    if now is None or now.upgrade.open or not membership.complete(now, set(cluster.names) - {now.upgrade.keeper}):
         return False
     if now.upgrade.keeper:  # any other leader is about to give the rollback up
         return now.leader_name == now.upgrade.first

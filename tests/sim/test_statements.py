@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.notifier import Notifier
-from pgctl.model import health, picture
 from pgctl.model import lsn as lsns
+from pgctl.model import membership, picture
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 from tests.sim import status_model, swarm
@@ -30,7 +30,7 @@ def lag_by_the_dcs(cluster, standby, answers):
 
 BUGS = {
     "the lag mixes ages": (TRUE, (), OPEN, (picture, "_lag_now", lag_by_the_dcs)),
-    "a missing field means no": (TRUE, (), OLD_PATRONI, (health, "omits_stream", lambda member: False)),
+    "a missing field means no": (TRUE, (), OLD_PATRONI, (membership, "omits_stream", lambda member: False)),
     "any standby takes over": (TRUE, STANDBY_WITHOUT_DCS, OPEN, (Reading, "in_doubt", {})),
     "an alert has old positions": (CONSISTENT, (), OPEN, (Notifier, "_read_for_alert", Notifier._read)),
     "a check always passes": (CONSISTENT, LEADER_LOST, OPEN, (judge.Verdict, "check_errors", ())),

@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.cluster import Cluster
-from pgctl.model.health import with_silent
+from pgctl.model.membership import with_silent
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds

@@ -13,7 +13,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import event_text, health
+from pgctl.model import event_text, membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -172,7 +172,7 @@ def _member(
     found |= {key: lag for key, lag in lags.items() if lag is not None}
     if status is None or not answered(status):
         why = {"problem": status.problem} if status is not None and status.problem else {}
-        found |= {"state": health.SILENT, "answers": False, **why}
+        found |= {"state": membership.SILENT, "answers": False, **why}
         return found | ({"silent_s": round(now - heard.silent_since[name])} if name in heard.silent_since else {})
     if not status.answered:
         return found | {"answers": True, "problem": status.problem}
@@ -203,4 +203,4 @@ def _problems(
 def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:
     """Returns whether the only problem of a standby is that it does not stream."""
     is_sound = member.name != cluster.leader_name and member.state == State.RUNNING and not member.problems
-    return is_sound and not member.tags.nostream and not health.is_streaming(member)
+    return is_sound and not member.tags.nostream and not membership.is_streaming(member)

@@ -3,7 +3,7 @@
 from pgctl.agent.collectors.collector import Collector
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member_report import MemberReport
 from pgctl.model.observations import ProxyProbe
@@ -42,7 +42,7 @@ class Proxies(Collector):
         """A failure counts from its second time under one primary, so that a switchover or a reload is none."""
         last, self._probed = self._probed, ProxyProbe()
         proxy = cluster.settings.proxy if cluster else None
-        if cluster is None or proxy is None or not health.is_leading(cluster.leader_member):
+        if cluster is None or proxy is None or not membership.is_leading(cluster.leader_member):
             return None
         leader = cluster.leader_name or ""
         # The ports for writes of a standby cluster need not lead anywhere.

@@ -19,8 +19,8 @@ from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import ErrorMessage
 from pgctl.model.failsafe import Promise
-from pgctl.model.health import is_leading
 from pgctl.model.member_report import MemberReport
+from pgctl.model.membership import is_leading
 from pgctl.model.observations import Lag
 from pgctl.model.partner import Contact
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState

@@ -8,7 +8,7 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations
 from pgctl.rest.operations import Forget
@@ -25,7 +25,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 
 
 def _gone_members(view: View) -> tuple[str, ...]:
-    return tuple(health.silent(view.cluster)) if view.cluster is not None and view.leads else ()
+    return tuple(membership.silent(view.cluster)) if view.cluster is not None and view.leads else ()
 
 
 def _forget_removed(services: SharedServices) -> None:

@@ -19,7 +19,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
-from pgctl.model import health, settings
+from pgctl.model import membership, settings
 from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
@@ -194,7 +194,7 @@ class _Steps:
 def _leader(cluster: Cluster) -> Member:
     if cluster.settings.standby_cluster is not None:
         raise RequestRefused("a standby cluster takes no backups", hint="Enable them on the cluster that it follows.")
-    if cluster.leader_member is None or not health.is_leading(cluster.leader_member):
+    if cluster.leader_member is None or not membership.is_leading(cluster.leader_member):
         raise RequestRefused(f"{cluster.scope} has no primary", hint="`pgctl explain` says why.")
     return cluster.leader_member
 
@@ -285,7 +285,7 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
         prompt.confirm(question)
     settings_operations.change(context, found, {"postgresql": patch}, "no backups")
     context.withdrawal = "`pgctl backup enable` turns them on again."
-    if health.is_leading(found.leader_member):
+    if membership.is_leading(found.leader_member):
         _await_disabled(context, found.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
     context.print_message(f"{found.scope} {result} stay until you delete them.")
 

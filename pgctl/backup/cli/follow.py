@@ -11,7 +11,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.members import LONGEST, Progress, RequestOutcome
 from pgctl.cli.output import times
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.backup import Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
@@ -163,7 +163,7 @@ def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
             for each in before.members
             if (member := now.member(each.name)) is not None
             and member.name != now.leader_name
-            and not health.is_streaming(member)
+            and not membership.is_streaming(member)
             and not each.tags.nostream
         ]
         if not missing:

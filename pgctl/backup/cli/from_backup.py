@@ -25,7 +25,7 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
-from pgctl.model import health, outside_links
+from pgctl.model import membership, outside_links
 from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
@@ -330,7 +330,7 @@ class FromBackup(Origin):
         while context.clock.now() - heard < _SILENT_FOR:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
                 cluster = context.read_cluster(journal=False)
-                if health.is_leading(cluster.leader_member) and cluster.known_identifier:
+                if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster
                 for explanation in member_operations.explain(context, *cluster.members):
                     job = json_values.fields(explanation.get("job"))

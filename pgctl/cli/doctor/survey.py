@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.views import without_store
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
@@ -49,7 +49,7 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     budget = context.budget(within)
-    members = health.with_silent(cluster)
+    members = membership.with_silent(cluster)
     answers = context.client.status(
         members, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )

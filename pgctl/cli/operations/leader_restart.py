@@ -14,9 +14,9 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Journal, Refused
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.health import is_streaming
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
+from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Instant, show_duration, version_number

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from pgctl.cli.context import CommandContext
 from pgctl.model.cluster import Cluster
-from pgctl.model.health import catches_up_later, is_streaming
+from pgctl.model.membership import catches_up_later, is_streaming
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import error_messages, health, lsn, sync_eligibility
+from pgctl.model import error_messages, lsn, membership, sync_eligibility
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
@@ -81,12 +81,12 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
 
 def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
     """Returns why the cluster does not serve as it should after the command, or None if it does."""
-    if not health.is_leading(now.leader_member):
+    if not membership.is_leading(now.leader_member):
         return f"the server of {now.leader_name} does not serve" if now.leader else "there is no leader"
     writes = judge.writes(reading)
     if not writes.work and now.settings.standby_cluster is None:
         return writes.why
-    in_service = {each.name for each in before.members if health.is_streaming(each) or health.is_leading(each)}
+    in_service = {each.name for each in before.members if membership.is_streaming(each) or membership.is_leading(each)}
     late = [f"{name} is unreachable" for name in started if now.member(name) is None]
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
@@ -119,14 +119,14 @@ def _answers(reading: Reading, name: str) -> bool:
 
 def _should_stream(cluster: Cluster, member: Member) -> bool:
     is_standby = member.name != cluster.leader_name and not cluster.upgrade.apart(member.name)
-    return is_standby and not member.tags.nostream and not health.catches_up_later(member)
+    return is_standby and not member.tags.nostream and not membership.catches_up_later(member)
 
 
 def _lacks_synchronous_standby(cluster: Cluster) -> bool:
     """Returns whether the leader has yet to make a standby synchronous. Until it has, no failover is possible."""
     if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
         return False
-    streaming = (member for member in cluster.members if health.is_streaming(member))
+    streaming = (member for member in cluster.members if membership.is_streaming(member))
     able = [member.name for member in streaming if sync_eligibility.obstacle(cluster, member) is None]
     is_listed = cluster.sync.leads(cluster.leader.name) and any(map(cluster.sync.is_standby, able))
     return bool(able) and not is_listed

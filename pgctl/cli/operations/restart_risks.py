@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.model import health, restarts, states, sync_eligibility
+from pgctl.model import membership, restarts, states, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.primitives.errors import StoreUnreachable
@@ -25,7 +25,7 @@ def down_members(context: CommandContext, cluster: Cluster, *, patient: bool) ->
         deadline = Instant(context.clock.now() + _RECONNECT_WITHIN + cluster.settings.loop_wait)
         with suppress(StoreUnreachable):
             cluster = context.read_until(cluster.scope, deadline, lambda now: not _not_streaming(now))
-    down = {name: f"{name} is unreachable" for name in (*health.silent(cluster), *_lost_hosts(context, cluster))}
+    down = {name: f"{name} is unreachable" for name in (*membership.silent(cluster), *_lost_hosts(context, cluster))}
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
             down[member.name] = f"{member.name} {states.predicate(member.state)}"
@@ -34,11 +34,11 @@ def down_members(context: CommandContext, cluster: Cluster, *, patient: bool) ->
 
 def _not_streaming(cluster: Cluster) -> list[str]:
     """Returns the running standbys that should stream and do not. While the leader's server is down, none can."""
-    if not health.is_leading(cluster.leader_member):
+    if not membership.is_leading(cluster.leader_member):
         return []
     running = [member for member in cluster.members if member.name != cluster.leader_name and member.state == State.RUNNING]
-    expected = [member for member in running if not member.tags.nostream and not health.catches_up_later(member)]
-    return [member.name for member in expected if not health.is_streaming(member)]
+    expected = [member for member in running if not member.tags.nostream and not membership.catches_up_later(member)]
+    return [member.name for member in expected if not membership.is_streaming(member)]
 
 
 def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:

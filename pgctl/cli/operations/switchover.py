@@ -18,7 +18,7 @@ from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcom
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
-from pgctl.model import api_answers, election, event_text, failover_checks, health, holdups
+from pgctl.model import api_answers, election, event_text, failover_checks, holdups, membership
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LEADER_CHANGES, Event
@@ -40,7 +40,7 @@ def is_requested(before: Cluster, now: Cluster) -> bool:
 
 def is_promoted(before: Cluster, now: Cluster) -> bool:
     """Whether another member holds the lease and has been promoted."""
-    return not is_requested(before, now) and health.is_leading(now.leader_member)
+    return not is_requested(before, now) and membership.is_leading(now.leader_member)
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
@@ -170,7 +170,7 @@ def check_request(
     if blockers:
         known, silent = target.registered(cluster), list[str]()
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
-        if request.candidate in health.silent(cluster):
+        if request.candidate in membership.silent(cluster):
             mistyped, silent = [], [f"{request.candidate} is unreachable. Check pgctl-agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
         goal = f"{action} to {request.destination}" if request.destination else action

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.picture import Picture, Source
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict import availability
@@ -48,7 +48,7 @@ def row(picture: Picture, problems: Sequence[str] | None = None) -> ClusterRow:
         max((cluster_view.receive_lag(cluster, shown) for shown in picture.members.values()), default=0),
         cluster.settings.pause,
         tuple(chain(*troubled.values()) if problems is None else problems),
-        health.is_leading(leader) and cluster.leader_name in seen,
+        membership.is_leading(leader) and cluster.leader_name in seen,
     )
 
 

@@ -20,7 +20,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import health, sync_eligibility
+from pgctl.model import membership, sync_eligibility
 from pgctl.model.data_assessment import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
@@ -315,7 +315,9 @@ def replay_blocked(view: View) -> bool:
 def commits_need_replay(view: ReadView) -> bool:
     """Returns whether commits wait in strict mode until this standby streams, which it does only after all its replay."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
-    able = [each for each in view.cluster.members if health.is_streaming(each) and sync_eligibility.may_be_synchronous(each)]
+    able = [
+        each for each in view.cluster.members if membership.is_streaming(each) and sync_eligibility.may_be_synchronous(each)
+    ]
     streams = view.server.replication_state == "streaming"
     is_needed = sync_eligibility.may_be_synchronous(view.host) and all(each.name == view.me for each in able)
     return strict and not streams and is_needed

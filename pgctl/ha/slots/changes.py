@@ -26,7 +26,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
@@ -100,7 +100,9 @@ def _of_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     unused = not _expected_active(view, slot.name, leading=leading)
     frozen = unused and slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
     owner = wanted_slots.owners(view).get(slot.name)
-    if (unused and slot.restart_lsn is None) or (frozen and (health.is_streaming(owner) or health.is_leading(owner))):
+    if (unused and slot.restart_lsn is None) or (
+        frozen and (membership.is_streaming(owner) or membership.is_leading(owner))
+    ):
         return Step.RENEW
     if _fills_disk(view, slot):
         return Step.GIVE_UP

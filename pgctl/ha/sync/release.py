@@ -11,7 +11,7 @@ waits for two ttl: by then the key of a leader that is gone has ended.
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model import health, sync_eligibility
+from pgctl.model import membership, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Tags
 from pgctl.model.settings import Settings
@@ -43,7 +43,7 @@ def irreplaceable(cluster: Cluster, me: str) -> bool:
         return False
     others = (member for member in cluster.members if member.name not in (me, cluster.leader_name))
     direct = (member for member in others if member.tags.replicatefrom in (None, cluster.leader_name))
-    return not any(health.is_streaming(member) and sync_eligibility.may_be_synchronous(member) for member in direct)
+    return not any(membership.is_streaming(member) and sync_eligibility.may_be_synchronous(member) for member in direct)
 
 
 def release_timeout(settings: Settings, *, backup: bool = False) -> float:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, NamedTuple, get_args, get_origin
 
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
 from pgctl.model.history import History
@@ -42,7 +42,7 @@ _Values = Mapping[str, Any]
 
 
 def _reports_replication_state(values: _Values) -> bool:
-    return "wal" in values and ("pgctl_version" in values or health.reports_stream(values.get("patroni_version", "")))
+    return "wal" in values and ("pgctl_version" in values or membership.reports_stream(values.get("patroni_version", "")))
 
 
 _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (

@@ -8,7 +8,7 @@ from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
-from pgctl.model import addresses, health, partner
+from pgctl.model import addresses, membership, partner
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
 from pgctl.model.partner import Report
@@ -61,7 +61,7 @@ def admit(services: SharedServices, command: Command[Admit]) -> Report:
             raise RequestRefused(why)
         if asked.partner == cluster.scope:
             raise RequestRefused(f"the primary cluster is called {cluster.scope} too", hint="Name this one with --cluster.")
-        if same := readiness.common_names(asked.members, (member.name for member in health.with_silent(cluster))):
+        if same := readiness.common_names(asked.members, (member.name for member in membership.with_silent(cluster))):
             raise RequestRefused(f"{cluster.scope} has a member {same[0]} too", hint="Name this one with --name.")
         pair = Pair(asked.id, asked.partner, first=True, members=asked.members)
         cluster = cluster._replace(config=_admitting_both_sites(services, cluster, command))

@@ -3,7 +3,7 @@
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.dcs.store import Applied
-from pgctl.model import addresses, health
+from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
 from pgctl.model.member import Member, MemberName
@@ -67,7 +67,7 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
 
     own = first_host.read_member(host.required_text(hosts.LAYOUT.configuration))
     _use_token(context, source, token[1], own.name, own.address)
-    members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in health.with_silent(cluster)}
+    members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in membership.with_silent(cluster)}
     asked = Pair(pair_id(token), cluster.scope, members=members)
     primary = roles.request(context, other, operations.ADMIT, Admit(asked, networks.of_address(own.address)))
     return Pair(primary.pair_id, primary.cluster, leader=primary.leader, members=primary.members, proxy=primary.proxy)

@@ -7,7 +7,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import outcome, permission
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
-from pgctl.model import forecast, health
+from pgctl.model import forecast, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State
 from pgctl.model.partner import Link, Report
@@ -226,7 +226,7 @@ def request(context: CommandContext, member: Member, operation: Operation[Q, A],
 
 def read_link(context: CommandContext, cluster: Cluster, pair: Pair) -> Link | None:
     """Asks the leader, or without one all members, what it knows of both clusters."""
-    members = [each for each in health.with_silent(cluster) if cluster.leader_name in (None, each.name)]
+    members = [each for each in membership.with_silent(cluster) if cluster.leader_name in (None, each.name)]
     answers = member_operations.ask_status(context, members, schema.DETAILED_FOR_POLLS)
     return readiness.link_in(answers, pair, cluster.leader_name)
 

@@ -4,7 +4,7 @@ from pgctl.ha import superseded
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted import LOGICAL
 from pgctl.ha.types.view import View
-from pgctl.model import hazards, health
+from pgctl.model import hazards, membership
 from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster
 from pgctl.model.lsn import Lsn
@@ -35,7 +35,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         pair.term,
         reads_dcs=view.cluster is not None and view.cluster.config is not None,
         leader=cluster.leader_name or "",
-        members={each.name: Address(each.api_url or "", each.conn_url or "") for each in health.with_silent(cluster)},
+        members={each.name: Address(each.api_url or "", each.conn_url or "") for each in membership.with_silent(cluster)},
         running=sum(member.state == State.RUNNING for member in cluster.members),
         proxy=view.settings.proxy or Proxy(),
         accepts_writes=server.phase is Phase.PRIMARY,

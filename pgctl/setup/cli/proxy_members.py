@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values import json_values
@@ -34,7 +34,7 @@ def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> 
         )
     needs = f", if it has {', '.join(each.name for each in programs.wanted(proxy))}" if proxy.hosts else ""
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
-    for name in (each.name for each in health.with_silent(cluster) if each.name != own):
+    for name in (each.name for each in membership.with_silent(cluster) if each.name != own):
         if name not in found:
             context.warn(f"{name} is unreachable. It follows when it is back{needs}")
         elif found[name].abstains:

@@ -10,7 +10,7 @@ from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
 from pgctl.config import load
-from pgctl.model import addresses, health
+from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values import sql_names
@@ -178,7 +178,7 @@ class Rotation:
 
 def _of_both_sites(cluster: Cluster) -> list[Member]:
     """Returns the members, and after them those of the standby cluster, which has the same CA and passwords."""
-    own = sorted(health.with_silent(cluster), key=lambda member: member.name)
+    own = sorted(membership.with_silent(cluster), key=lambda member: member.name)
     return own + sorted(cluster.partner_members, key=lambda member: member.name)
 
 

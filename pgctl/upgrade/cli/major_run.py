@@ -8,7 +8,7 @@ from pgctl.cli.operations import outcome
 from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
-from pgctl.model import health, upgrade_status
+from pgctl.model import membership, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.primitives.errors import ExitCode, PgctlError
@@ -28,7 +28,7 @@ def request(context: CommandContext, cluster: Cluster, operation: Operation[Q, s
     """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
     if isinstance(body, Upgrade) and (first := body.first):  # if it does not stream in time, the leader's agent refuses
         deadline = context.deadline(_STREAMS_WITHIN)
-        context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _POLL_INTERVAL)
+        context.read_until(cluster.scope, deadline, lambda now: membership.is_streaming(now.member(first)), _POLL_INTERVAL)
     result = _ask(context, cluster, operation, body, to)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         verb = "cancel" if operation is operations.CANCEL else "begin"

@@ -6,7 +6,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.session import NEEDS_PASSWORD, Login, Session, SqlError
 from pgctl.cli.target import server_addresses
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.model.values import json_values
@@ -103,7 +103,9 @@ def read_hosts(
     context: CommandContext, cluster: Cluster, to: int | None = None, but: Collection[str] = ()
 ) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
-    members = sorted((each for each in health.with_silent(cluster) if each.name not in but), key=lambda member: member.name)
+    members = sorted(
+        (each for each in membership.with_silent(cluster) if each.name not in but), key=lambda member: member.name
+    )
     results = member_operations.send(context, members, operations.CHECK_HOST, CheckHost(to))
     return {result.member: _report(result) for result in results}
 

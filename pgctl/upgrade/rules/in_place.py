@@ -23,7 +23,7 @@ from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import health, states
+from pgctl.model import membership, states
 from pgctl.model import picture as pictures
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
@@ -85,7 +85,7 @@ def _problems_of_others(view: View, cluster: Cluster) -> str | None:
 def _perhaps_behind(picture: Picture) -> dict[str, list[str]]:
     """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
     cluster = picture.cluster
-    awaited = (each for each in picture.members.values() if not health.catches_up_later(each.member))
+    awaited = (each for each in picture.members.values() if not membership.catches_up_later(each.member))
     unknown = (each.member for each in awaited if each.lag.receive is None)
     bounds = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
     limit = cluster.settings.maximum_lag_on_failover
@@ -195,7 +195,7 @@ def _show_leader(view: ReadView) -> str:
 @fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)
 def leader_serves(view: ReadView) -> bool:
     leader = view.cluster.leader_member
-    return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
+    return leader is not None and membership.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
 
 
 def made_live(view: ReadView) -> bool:

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
-from pgctl.model import health, sync_eligibility
+from pgctl.model import membership, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 
@@ -21,7 +21,7 @@ def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), amon
     Only `among` may be first; None allows all. The first member must be eligible afterwards. One without that space is
     preferred, because it needs none, and then one that no commit waits for. `first` is None if no standby is eligible.
     """
-    standbys = [member for member in cluster.members if member.name != leader and health.is_streaming(member)]
+    standbys = [member for member in cluster.members if member.name != leader and membership.is_streaming(member)]
     able = [member for member in standbys if among is None or member.name in among]
     eligible = [member for member in able if not member.tags.nofailover and not member.problems]
     if not eligible:
@@ -33,7 +33,7 @@ def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), amon
 def able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
     """The streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
     able = (member for member in cluster.members if member.name in with_space and member.name not in others)
-    return tuple(member.name for member in able if health.is_streaming(member))
+    return tuple(member.name for member in able if membership.is_streaming(member))
 
 
 def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str | None:

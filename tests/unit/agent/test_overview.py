@@ -15,7 +15,7 @@ from pgctl.agent.api.members import Members
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Status
 from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings
@@ -211,7 +211,7 @@ def test_a_silent_member_has_its_own_name() -> None:
     """Not that of its slot, which is all that is left in the store."""
     reading = cluster("a", "b", leader="b", journal=site.journal("b", "a", "pg-frankfurt-01"))
     gone = reading._replace(status=Status(END, retain_slots=("a", "pg_frankfurt_01")))
-    assert health.silent(gone) == {"pg-frankfurt-01": ""}
+    assert membership.silent(gone) == {"pg-frankfurt-01": ""}
 
 
 def test_the_disk_the_slots_and_the_backup_of_each_member(agent: Agent) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model import backup, health
+from pgctl.model import backup, membership
 from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
@@ -33,7 +33,7 @@ def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_n
         "/r", hole="a hole", gaps=("old",), last_attempt=Run("full", "a"), last_test=Run("", "b", error="bad")
     )
     assert [each.kind for each in state.problems] == ["hole", "restore_test"]
-    assert health.archive_problems(Cluster("c", backup=BackupState(state))) == (
+    assert membership.archive_problems(Cluster("c", backup=BackupState(state))) == (
         "a hole",
         "the last restore test failed on b: bad",
     )

@@ -13,7 +13,7 @@ from pgctl.model import picture as pictures
 from pgctl.model.cluster import Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import ScheduledRestart
-from pgctl.model.picture import Lag
+from pgctl.model.picture import WalLag
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
@@ -40,7 +40,7 @@ def answer_of(prod, name):
 
 
 @pytest.mark.parametrize(
-    ("slots", "lag"), [({}, Lag()), ({"b": END}, Lag(0, MB, 0)), ({"b": END - 3 * MB}, Lag(3 * MB, 4 * MB, 3 * MB))]
+    ("slots", "lag"), [({}, WalLag()), ({"b": END}, WalLag(0, MB, 0)), ({"b": END - 3 * MB}, WalLag(3 * MB, 4 * MB, 3 * MB))]
 )
 def test_the_dcs_shows_a_lag_only_by_positions_of_one_moment(slots, lag):
     cluster = site.changed(healthy(status=Status(END, slots)), "b", receive_lsn=END - 9 * MB, replay_lsn=END - 10 * MB)

@@ -8,7 +8,7 @@ from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -97,7 +97,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
     """Raises PgctlError if no member is named, one is unknown or the leader, or no agent could carry out the request."""
     known = known_names(cluster, names)
     if not names:
-        silent = ", ".join(sorted(health.silent(cluster)))
+        silent = ", ".join(sorted(membership.silent(cluster)))
         raise UsageError("no member is named", hint=f"Unreachable members of {cluster.scope}: {silent or 'none'}.")
     if unknown := [name for name in names if name not in known]:
         hint = did_you_mean(unknown[0], known)
@@ -115,7 +115,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
 
 def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
     """Asks all members for their status, including those to forget."""
-    members = [member for member in health.with_silent(cluster) if member.api_url]
+    members = [member for member in membership.with_silent(cluster) if member.api_url]
     calls = [member_operations.get(member, schema.STATUS) for member in members]
     return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
 

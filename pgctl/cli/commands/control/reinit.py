@@ -14,8 +14,8 @@ from pgctl.model import clone_plan
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import of_reinit, reinit_step
-from pgctl.model.health import is_streaming
 from pgctl.model.member import Member, nothing
+from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError

@@ -22,8 +22,8 @@ from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import Forecast, cautions, of_restart
-from pgctl.model.health import is_leading
 from pgctl.model.member import Member, Role, State
+from pgctl.model.membership import is_leading
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Instant, Seconds, parse_duration, parse_seconds
 from pgctl.rest import operations, schema

@@ -12,7 +12,7 @@ from pgctl.cli.operations import forecast, outcome
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State
@@ -47,7 +47,9 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         if member_operations.exit_code(results) is not ExitCode.DONE:
             context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
             break
-    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in health.silent(found)]
+    results += [
+        MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in membership.silent(found)
+    ]
     context.read_until(found.scope, context.deadline(), lambda now: not _running(now, results), 1.0)
     worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
     return context.print_output(member_operations.render(worded))
@@ -138,11 +140,11 @@ def _await_leader(context: CommandContext, cluster: Cluster, results: Sequence[M
     """Raises PgctlError if no primary runs. A standby cluster has none, and any of its servers may become the leader."""
     if cluster.settings.standby_cluster is not None:
         return
-    now = context.read_until(cluster.scope, context.deadline(), lambda now: health.is_leading(now.leader_member), 1.0)
-    if not health.is_leading(now.leader_member):
+    now = context.read_until(cluster.scope, context.deadline(), lambda now: membership.is_leading(now.leader_member), 1.0)
+    if not membership.is_leading(now.leader_member):
         failed = [member_operations.describe(each) for each in results if each.outcome not in SUCCESSFUL]
         raise PgctlError(
             "the primary has not started, so the cluster stays in maintenance mode",
-            detail=" ".join((*failed, *(f"{name} is unreachable." for name in health.silent(now)))),
+            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent(now)))),
             hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
         )

@@ -19,7 +19,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
 from pgctl.cli.demo.plan import KINDS, SUPERUSER, Plan
 from pgctl.config import load, privileges
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
@@ -140,7 +140,7 @@ def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
                 cluster = context.read_cluster(journal=False)
                 for member in cluster.members:
                     context.print_progress(f"  {member.name}", f"{member.role}, {member.state}")
-                if health.complete(cluster, [node.name for node in made.nodes]):
+                if membership.complete(cluster, [node.name for node in made.nodes]):
                     return
                 context.wait_for_change(cluster, 0.5)
             context.clock.sleep(context.time_left(deadline, 0.1))

@@ -18,7 +18,7 @@ from pgctl.config import access_file
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import relay
 from pgctl.dcs.store import Applied
-from pgctl.model import access_grants, health
+from pgctl.model import access_grants, membership
 from pgctl.model.access_grants import Grant
 from pgctl.model.member import Member
 from pgctl.primitives.errors import RequestRefused, UsageError
@@ -86,7 +86,7 @@ def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifet
     _make_stdout_private()
     context.require_dcs()
     cluster = context.read_cluster(journal=False)
-    members = [member for member in health.with_silent(cluster) if member.api_url]
+    members = [member for member in membership.with_silent(cluster) if member.api_url]
     if not members:
         raise RequestRefused(f"no agent of {cluster.scope} is known", hint="Start the agents first.")
     section = _new_section(context.configuration().ctl, members)

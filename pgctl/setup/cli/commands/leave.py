@@ -15,7 +15,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.config import distribution
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.backup import READ_ONLY_MARK
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
@@ -62,7 +62,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     member = first_host.read_member(text) if configuration.section(text, "postgresql") else None
     name, tells = configuration.names(text)[1], bool(text) and not local
     cluster = _read(context) if tells else None
-    others = [each.name for each in health.with_silent(cluster) if each.name != name] if cluster else []
+    others = [each.name for each in membership.with_silent(cluster) if each.name != name] if cluster else []
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
     steps: tuple[Step, ...] = ()
     fate = "It has no data."

@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
-from pgctl.model import failover_outcome, health
+from pgctl.model import failover_outcome, membership
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.values.etcd_status import EtcdStatus, tolerance
 from pgctl.primitives.errors import ConfigError, ExitCode, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
@@ -94,7 +94,7 @@ def _await_primary(context: CommandContext, name: str) -> str:
             cluster = context.read_cluster(journal=False)
             statuses = member_operations.ask_cluster(context, cluster)
             leader = statuses.get(cluster.leader_name or "")
-            if leader is not None and leader.reachable and health.is_leading(cluster.leader_member):
+            if leader is not None and leader.reachable and membership.is_leading(cluster.leader_member):
                 return leader.name
             blocker = None if cluster.leader else failover_outcome.if_leader_fails(cluster, statuses).blockers.get(name)
             why = f"{name} {blocker.text}" if blocker else ""

@@ -13,7 +13,7 @@ from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
-from pgctl.model import health
+from pgctl.model import membership
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, ExitCode
 from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
@@ -151,7 +151,7 @@ def setup(
         _print_connection_string(context, cluster, database, password)
     awaits_restart = any(each.pending_restart for each in cluster.members if each.name == member.name)
     code = ExitCode.DONE if awaits_restart else outcome.confirm(context, cluster)  # no proxy may reach it before that
-    if code is ExitCode.DONE and len(health.with_silent(cluster)) <= _MORE_HOSTS:
+    if code is ExitCode.DONE and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
         _invite_next_hosts(context, cluster, has_site=site is not None)
     return code
 
