@@ -94,6 +94,12 @@ def is_due(cluster: Cluster, member: Member) -> bool:
     return member.pending_restart and not (stuck and in_vain(member.pending_restart_reason))
 
 
+def without_futile(cluster: Cluster, member: Member) -> Member:
+    """Returns the member as people are shown it: a restart is pending only if `restart --pending` would make it."""
+    is_futile = member.pending_restart and not is_due(cluster, member)
+    return member._replace(pending_restart=False, pending_restart_reason=()) if is_futile else member
+
+
 def held_by_remote_primary(cluster: Cluster) -> str | None:
     """Returns which limits no restart in a standby cluster can lower, or None. `LOWER_THERE_FIRST` is what would help."""
     leader = cluster.leader_member

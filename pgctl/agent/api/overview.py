@@ -13,7 +13,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import event_text, membership
+from pgctl.model import event_text, membership, restarts
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -124,7 +124,8 @@ def overview(
     if cluster is None:
         return document
     picture = known.picture
-    stored = documents.cluster(picture.cluster)
+    members = tuple(restarts.without_futile(picture.cluster, member) for member in picture.cluster.members)
+    stored = documents.cluster(picture.cluster._replace(members=members))
     document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)

@@ -6,13 +6,15 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.agent.api import overview
+from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.cli.views import verdict as view
 from pgctl.model import forecast
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Status
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import ScheduledRestart
+from pgctl.model.member import PendingParameter, ScheduledRestart
 from pgctl.model.picture import WalLag
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
@@ -20,7 +22,7 @@ from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import documents
 from pgctl.verdict import availability, judge, reboot
-from tests.unit.agent import site
+from tests.unit.agent import site, snapshots
 from tests.unit.agent.site import END
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
 from tests.unit.verdict.readings import healthy, read
@@ -137,3 +139,13 @@ def test_each_of_many_clusters_gets_its_own_verdict(prod):
     result = prod.run("list", "--all", "--check", "-f", "json")
     problems = {row["cluster"]: row["problems"] for row in json.loads(result.stdout)}
     assert problems == {"prod": []} | {f"lost{number}": ["the cluster has no leader"] for number in range(40)}
+
+
+@pytest.mark.parametrize("is_futile", [False, True])
+def test_the_page_and_the_table_show_only_a_restart_that_helps(is_futile):
+    reason = PendingParameter("max_connections", "200", "100", waits=is_futile)
+    cluster = site.changed(healthy(), "a", pending_restart=True, pending_restart_reason=(reason,))
+    snapshot = replace(snapshots.blank(0, 0).read(), cluster=cluster)
+    page = overview.overview(snapshot, NO_ANSWERS, 0, 0, "read")
+    assert ("pending_restart" in page["members"][0]) is not is_futile
+    assert cluster_view.rows(pictures.draw(cluster))[0].member.pending_restart is not is_futile
