@@ -124,7 +124,7 @@ def overview(
     if cluster is None:
         return document
     picture = known.picture
-    members = tuple(restarts.without_futile(picture.cluster, member) for member in picture.cluster.members)
+    members = tuple(restarts.without_futile(cluster, member) for member in picture.cluster.members)
     stored = documents.cluster(picture.cluster._replace(members=members))
     document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
