@@ -181,7 +181,8 @@ def test_a_timeline_that_was_claimed_and_never_heard_of_is_passed_over(cluster: 
     now = cluster.member(wanted)
     assert now is not None and now.timeline == leader.timeline + 2
     history = json.loads(cluster.pgctl("history", "-f", "json").stdout)
-    assert [line["TL"] for line in history[-2:]] == [leader.timeline, leader.timeline + 1]
+    assert (history[-1]["TL"], history[-1]["New Leader"]) == (leader.timeline, wanted), "no row for the skipped number"
+    assert [line.timeline for line in cluster.read().history.lines[-2:]] == [leader.timeline, leader.timeline + 1]
 
 
 def test_the_command_line_tells_what_it_sees(cluster: Cluster) -> None:

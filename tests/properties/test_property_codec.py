@@ -191,7 +191,21 @@ REFUSED = st.builds(
 )
 WORDS = st.text(max_size=12)
 LINES = st.none() | st.integers(1, 2**32 - 1)
-EVENTS = st.builds(Event, TEXTS, TEXTS, WORDS, WORDS, WORDS, LINES, WORDS, WORDS, WORDS, WORDS, st.none() | REFUSED)
+EVENTS = st.builds(
+    Event,
+    TEXTS,
+    TEXTS,
+    WORDS,
+    WORDS,
+    WORDS,
+    LINES,
+    WORDS,
+    WORDS,
+    WORDS,
+    WORDS,
+    st.none() | REFUSED,
+    waited=st.none() | REFUSED,
+)
 SEEN = st.builds(Reported, WORDS, st.integers(0, 2**32 - 1), st.booleans(), WORDS, st.dictionaries(NAMES, WORDS))
 
 
