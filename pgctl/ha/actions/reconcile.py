@@ -91,7 +91,13 @@ def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
-    return () if written or recovers or down else (WriteConf(wanted),)
+    return () if written or recovers or down or (wanted.standby and _opens_as_primary(view)) else (WriteConf(wanted),)
+
+
+def _opens_as_primary(view: View) -> bool:
+    """Whether a primary is in crash recovery. With a standby's configuration its commits would then wait for nobody."""
+    was_primary = view.memory.conf is not None and not view.memory.conf.standby
+    return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
 
 def _may_be_shut_out(view: View, wanted: ServerConfig) -> bool:

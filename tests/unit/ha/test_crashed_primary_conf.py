@@ -1,0 +1,19 @@
+"""A primary that loses its lease during crash recovery keeps the names for which its commits wait."""
+
+import pytest
+
+from pgctl.ha.actions import reconcile
+from pgctl.ha.types.effects import WriteConf
+from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.view import View
+from pgctl.model.server import Phase, ServerState
+from pgctl.model.server_config import ServerConfig
+from tests.unit.agent import snapshots
+
+
+@pytest.mark.parametrize("stays_in_recovery", [False, True])
+def test_only_a_server_that_stays_in_recovery_gets_a_standbys_configuration(stays_in_recovery):
+    server = ServerState(Phase.STARTING, standby_signal=stays_in_recovery)
+    memory = Memory(conf=ServerConfig(standby=False, sync_names='"b"'))
+    view = View(100.0, 100.0, snapshots.host(), server, snapshots.cluster(None), memory=memory)
+    assert any(isinstance(effect, WriteConf) for effect in reconcile.following(view).effects) is stays_in_recovery
