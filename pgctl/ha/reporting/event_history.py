@@ -239,6 +239,8 @@ def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
     closed_for = _between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
     if stop is None or closed_for is None:
         return refused
+    if event.what not in LEADER_CHANGES and not event.by and stop.rule != events.AT_AGENT_EXIT:
+        return refused  # the agent may have started the server since, and been killed before it could record that
     since_stop = downtime.extended(Refused(closed_for, closed_for), event.waited or Refused(0.0, 0.0))
     most = refused.least + _UNHEARD if refused.most is None else refused.most
     if not refused.least - DRIFT <= since_stop.least <= most + DRIFT:

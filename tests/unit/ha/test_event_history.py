@@ -445,3 +445,12 @@ def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, cut_off, rule
     last = replace(view(now=102, memory=memory), server=ServerState(Phase.DOWN), job=cancelled)
     own = own_events.at_exit(last, JobState(Stop(), 101.0, True, True, cut_off=101.0), interrupted=True)
     assert [(event.rule, event.failed) for event in own.recent_events] == [(rule, "")]
+
+
+@pytest.mark.parametrize(("rule", "by", "least"), [("", "", 0.5), ("", "alice", 7.0), (events.AT_AGENT_EXIT, "", 7.0)])
+def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_stay_down(rule, by, least):
+    stop = Event(events.stamp(1000), "demotion", "b", rule=rule, noticed=not rule)
+    start = Event(events.stamp(1007), "start", "b", by=by, refused=Refused(0.5, None))
+    cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, start)),))
+    journal = event_history.completed(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    assert [event.refused.least for event in journal.events if event.what == "start"] == [least]
