@@ -54,7 +54,7 @@ def test_a_switchover_goes_to_the_site(mode, kind, member, expected):
 
 
 def test_only_later_seeds_of_the_swarm_have_sites():
-    assert all(swarm.plan(seed, Mode.SWARM) == swarm.draw(seed) for seed in range(60))
+    assert all(replace(swarm.plan(seed, Mode.SWARM), questions=0) == swarm.draw(seed) for seed in range(60))
     later = [swarm.plan(swarm.FIRST_WITH_SITES + seed, Mode.SWARM) for seed in range(20)]
     assert {bool(plan.sites) for plan in later} == {True, False}
 

@@ -25,7 +25,7 @@ OLD_PATRONI = Place("a", patroni_members=NAMES, patroni_version="3.0.2")
 
 
 def lag_by_the_dcs(cluster, standby, answers):
-    return picture.Lag(0, lsns.lag(standby.lsn or 0, cluster.status.optime))
+    return picture.WalLag(0, lsns.lag(standby.lsn or 0, cluster.status.optime))
 
 
 BUGS = {
@@ -34,7 +34,7 @@ BUGS = {
     "any standby takes over": (TRUE, STANDBY_WITHOUT_DCS, OPEN, (Reading, "in_doubt", {})),
     "an alert has old positions": (CONSISTENT, (), OPEN, (Notifier, "_read_for_alert", Notifier._read)),
     "a check always passes": (CONSISTENT, LEADER_LOST, OPEN, (judge.Verdict, "check_errors", ())),
-    "the lag is never known": (DEFINITE, (), OPEN, (picture, "_lag_now", lambda *_: picture.Lag())),
+    "the lag is never known": (DEFINITE, (), OPEN, (picture, "_lag_now", lambda *_: picture.WalLag())),
 }
 
 
