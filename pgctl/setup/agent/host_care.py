@@ -41,7 +41,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _choice_of_proxies)
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.renew_votes = care.renew_votes
-        yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_EVERY, covered_by=_OF_ETCD)
+        yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD)
         yield Task(
             "etcd leader",
             care.place_etcd_leader,
