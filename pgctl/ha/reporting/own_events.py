@@ -254,8 +254,8 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
     refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
     refused = leader_loss.narrowed(view, refused, at) if event.synchronous else refused
-    if refused is not None and event.what == "failover" and view.settings.pause:
-        refused = refused._replace(least=0.0)  # nothing stops a former leader then
+    if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
+        refused = refused._replace(least=0.0)
     # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
     event = event._replace(at=stamp(view, at), refused=refused, lost=None if gives_up_restored_data else ended.lost)
@@ -266,6 +266,13 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     if event.what in LEADER_CHANGES:
         events = _add(events, _with_wait(event, Refused(0.0, None)))
     return _release(view, events, HeldEvent(event, at, at))
+
+
+def _former_primary_may_run(view: View, event: Event, refused: Refused, job_took: float) -> bool:
+    """Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner."""
+    if event.what == "promotion" and view.settings.pair is None:
+        return refused.least <= round(job_took, 3)  # no outage was seen before the promotion
+    return event.what == "failover" and view.settings.pause
 
 
 def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
