@@ -270,7 +270,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
 
 def _former_primary_may_run(view: View, event: Event, refused: Refused, job_took: float) -> bool:
     """Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner."""
-    if event.what == "promotion" and view.settings.pair is None:
+    if event.what == "promotion" and event.source == view.me and view.settings.pair is None:
         return refused.least <= round(job_took, 3)  # no outage was seen before the promotion
     return event.what == "failover" and view.settings.pause
 
