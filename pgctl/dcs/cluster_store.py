@@ -62,13 +62,16 @@ class ClusterStore:
 
         With `journal` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
-        snapshot = self._store.snapshot(budget=budget)
+        cluster = self.cluster_in(self._store.snapshot(budget=budget), journal=journal)
+        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+
+    def cluster_in(self, snapshot: Snapshot, *, journal: bool = True) -> Cluster:
+        """Returns the cluster whose keys were read already, as `read` does."""
         source, last = (dict(snapshot.items), journal), self._last_parsed
         cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, journal=journal)
         self._last_parsed = source, cluster
         self.revision = snapshot.revision
-        cluster = cluster._replace(pod_namespace=self._store.pod_namespace)
-        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+        return cluster._replace(pod_namespace=self._store.pod_namespace)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         """See `Store.snapshot`. Unlike `read`, any thread may call it."""
@@ -310,13 +313,12 @@ def read_clusters(store: Store, *, budget: Seconds) -> tuple[Cluster, ...]:
     Raises StoreUnreachable.
     """
     snapshot = store.snapshot(budget=budget)
-    clusters = []
-    for scope, items in sorted(split(snapshot.items).items()):
-        stored = items.get(keys.CONFIG)
-        config = None if stored is None else cluster_documents.read_config(stored.value)
-        found, settings = Snapshot(items, snapshot.revision), settings_table.read(config)[0]
-        clusters.append(build_cluster(scope, found, settings, config, journal=False))
-    return tuple(clusters)
+    if snapshot.denied:
+        raise StoreUnreachable(f"the DCS does not let this login read {', '.join(sorted(snapshot.denied))}")
+    return tuple(
+        ClusterStore(store, scope).cluster_in(Snapshot(items, snapshot.revision), journal=False)
+        for scope, items in sorted(split(snapshot.items).items())
+    )
 
 
 def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:

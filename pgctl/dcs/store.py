@@ -36,6 +36,8 @@ class Snapshot(NamedTuple):
 
     items: Mapping[str, Item]
     revision: Revision
+    denied: frozenset[str] = frozenset()
+    """In the snapshot of a whole namespace: the clusters of which the DCS has refused to show a key."""
 
 
 class Applied(NamedTuple):

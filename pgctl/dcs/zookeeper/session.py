@@ -15,6 +15,7 @@ from kazoo.exceptions import (
     BadVersionError,
     ConnectionClosedError,
     ConnectionLoss,
+    NoAuthError,
     NodeExistsError,
     NoNodeError,
     NotEmptyError,
@@ -48,13 +49,17 @@ class ZookeeperSession(ZookeeperConnection):
         """Returns the answer or one of NEGATIVE_ANSWERS. Retries after a lost connection. Raises StoreUnreachable."""
         return self.read_all([request], end)[0]
 
-    def read_all(self, requests: Sequence[Callable[[Any], Any]], end: Instant) -> list[Any]:
-        """Sends several requests together and returns their answers. A negative answer is returned as an exception."""
+    def read_all(self, requests: Sequence[Callable[[Any], Any]], end: Instant, *, may_be_denied: bool = False) -> list[Any]:
+        """Sends several requests together and returns their answers. A negative answer is returned as an exception.
+
+        With `may_be_denied`, so is the refusal by a node's ACL.
+        """
+        negative = (*NEGATIVE_ANSWERS, NoAuthError) if may_be_denied else NEGATIVE_ANSWERS
         while True:
             self.wait_connected(end)
             try:
                 waiting = [request(self._client) for request in requests]
-                return [self._answer(each, end) for each in waiting]
+                return [self._answer(each, end, negative) for each in waiting]
             except Exception as error:
                 if not isinstance(error, _TRANSIENT_ERRORS) or self.time_is_up(end) or self.connect_failure[1]:
                     raise self._failure(error) from error
@@ -94,10 +99,10 @@ class ZookeeperSession(ZookeeperConnection):
                 raise self._failure(step, written=True) from step
         return answers
 
-    def _answer(self, waiting: Any, end: Instant) -> Any:
+    def _answer(self, waiting: Any, end: Instant, negative: tuple[type[Exception], ...] = NEGATIVE_ANSWERS) -> Any:
         try:
             return self._await(waiting, end)
-        except NEGATIVE_ANSWERS as error:
+        except negative as error:
             return error
 
     def _await(self, waiting: Any, end: Instant) -> Any:

@@ -42,6 +42,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         self._sessions = ZookeeperLease(self._options, clock)
         base = zookeeper_options.chroot(section.options) + keys.base_path(section.namespace, section.scope)
         super().__init__(base, self._sessions, clock)
+        self._is_namespace = not section.scope
         self._opening = threading.Lock()
         self._session: ZookeeperSession | None = None
         self._closed = threading.Event()
@@ -60,10 +61,15 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         return True
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        nodes, at = tree.read_tree(self._reader(), self._base.rstrip("/"), self._end(budget))
+        base = self._base.rstrip("/")
+        denied: frozenset[str] = frozenset()
+        if self._is_namespace:
+            nodes, at, denied = tree.read_namespace(self._reader(), base, self._end(budget))
+        else:
+            nodes, at = tree.read_tree(self._reader(), base, self._end(budget))
         mine = self._sessions.owners()
         items = {key: Item(node.value, node.revision, node.owner in mine) for key, node in nodes.items()}
-        self._last = Snapshot(items, at)
+        self._last = Snapshot(items, at, denied)
         return self._last
 
     def _change(

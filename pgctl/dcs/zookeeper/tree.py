@@ -8,6 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import methodcaller
 from typing import Any, NamedTuple
 
+from kazoo.exceptions import NoAuthError
+
 from pgctl.dcs import keys
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.model.cluster import Revision
@@ -55,23 +57,47 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
     raise StoreUnreachable("ZooKeeper is too busy", detail="the cluster's keys changed while they were read")
 
 
-def read_nodes(session: ZookeeperSession, base: str, end: Instant, watch: Watch | None = None) -> Mapping[str, Znode]:
+def read_namespace(
+    session: ZookeeperSession, base: str, end: Instant
+) -> tuple[Mapping[str, Znode], Revision, frozenset[str]]:
+    """Returns the keys of all clusters, the last transaction before, and the clusters that an ACL hides.
+
+    The keys are not of one instant, because among many clusters some key changes all the time. Raises StoreUnreachable.
+    """
+    session.catch_up(end)
+    at = Revision(session.last_transaction)
+    denied: set[str] = set()
+    nodes = read_nodes(session, base, end, on_denial=denied.add)
+    return nodes, at, frozenset(key.partition("/")[0] for key in denied)
+
+
+def read_nodes(
+    session: ZookeeperSession,
+    base: str,
+    end: Instant,
+    watch: Watch | None = None,
+    on_denial: Callable[[str], None] | None = None,
+) -> Mapping[str, Znode]:
     """Reads all keys from the connected server. `watch` is called at the next change of any of them.
 
-    kazoo calls a function once for each node, however often it was set. Raises StoreUnreachable.
+    kazoo calls a function once for each node, however often it was set. Raises StoreUnreachable, also for a key that an ACL
+    hides, unless there is `on_denial` to call with it.
     """
     nodes: dict[str, Znode] = {}
     if watch is not None:
         session.read(methodcaller("exists_async", base, watch=watch), end)  # only this watch reports a node's creation
     level = [base]
     while level:
-        answers = session.read_all([methodcaller("get_async", path, watch=watch) for path in level], end)
+        requests = [methodcaller("get_async", path, watch=watch) for path in level]
+        answers = session.read_all(requests, end, may_be_denied=on_denial is not None and level != [base])
         parents = []
         for path, answer in zip(level, answers, strict=True):
+            key = path[len(base) + 1 :]
+            if on_denial is not None and isinstance(answer, NoAuthError):
+                on_denial(key)
             if isinstance(answer, Exception):
                 continue
             data, stat = answer
-            key = path[len(base) + 1 :]
             directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
             if directory:
                 parents.append(path)
