@@ -78,6 +78,11 @@ def shrinking(member: Member | None) -> tuple[str, ...]:
     return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _shrinks(each))
 
 
+def may_shrink(member: Member) -> bool:
+    """Whether the member's next restart is to lower a limit, or it does not say what is pending."""
+    return member.pending_restart and (not member.pending_restart_reason or bool(shrinking(member)))
+
+
 def lowers(leader: Member | None) -> tuple[str, ...]:
     """The limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
     return () if leader is None or waiting(leader) else shrinking(leader)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, outcome, restart_risks
+from pgctl.cli.operations import forecast, leader_restart, outcome, patroni_limits, restart_risks
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import times
@@ -157,6 +157,16 @@ def predict(
 
 
 def run(context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> list[MemberResult]:
+    """Restarts the members, and once more those standbys of Patroni that a lowered limit has left pending."""
+    results = _take_turns(context, cluster, members, options)
+    if again := patroni_limits.second_turns(context, cluster, results):
+        results += _take_turns(context, cluster, again, replace(options, pending=True, version=None, switchover=False))
+    return patroni_limits.verify(context, cluster, results) if options.pending else results
+
+
+def _take_turns(
+    context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions
+) -> list[MemberResult]:
     """Restarts the members one after another, and prints each result."""
     settings = cluster.settings
     start_timeout = parse_duration(options.timeout) if options.timeout else settings.primary_start_timeout
@@ -174,6 +184,7 @@ def run(context: CommandContext, cluster: Cluster, members: Sequence[Member], op
             if options.scheduled_at:
                 result = _schedule(context, cluster.scope, member, options, timeout, in_turn=len(members) > 1)
             else:
+                patroni_limits.await_replay(context, cluster, member)
                 result = _restart_in_turn(
                     context, cluster.scope, member, turn, timeout, others, last=member.name not in later
                 )
