@@ -1,6 +1,6 @@
 """The command line when it is called as `patronictl`. It asks and answers in the words that scripts for that tool expect.
 
-No other module knows these words. The commands, their exit codes, JSON and YAML are the same under either name.
+No other module knows these words. The commands, and the fields of JSON and YAML, are the same under either name.
 """
 
 import sys
@@ -8,11 +8,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TextIO
 
-from pgctl.cli.context import CommandContext
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import picture as pictures
+from pgctl.model.cluster import Cluster
+from pgctl.model.membership import SILENT
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.primitives.escapes import escape_lines
 from pgctl.rest.schema import COMPATIBLE_VERSION
@@ -21,6 +23,7 @@ Parameters = Mapping[str, Any]
 Question = Callable[[CommandContext, Parameters], str]
 Answer = Callable[[CommandContext, Parameters, CommandOutput], Iterable[Table | str]]
 _HINT = "Give it as an option, or use --force."
+_LISTS = ("list", "topology")
 
 
 def _as_python(value: object) -> str:
@@ -36,6 +39,7 @@ class PatronictlContext(CommandContext):
     dsn_names_all = False
     _command = ""
     _parameters: Parameters = {}
+    _has_read_keys = False
 
     def complete(self, command: str, parameters: Parameters) -> Parameters:
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
@@ -48,6 +52,17 @@ class PatronictlContext(CommandContext):
         self._command, self._parameters = command, parameters
         return parameters
 
+    def read_keys(self, name: str | None = None, *, journal: bool = True) -> Cluster:
+        """Lists and removes a cluster without keys as an empty one, so that a playbook can run twice."""
+        try:
+            cluster = super().read_keys(name, journal=journal)
+        except NoSuchCluster:
+            if self._command not in (*_LISTS, "remove") or self._parameters.get("check"):
+                raise
+            cluster = Cluster(self.scope(name))
+        self._has_read_keys = True
+        return cluster
+
     @property
     def message_stream(self) -> TextIO:
         """Always stderr, because stdout holds only the result."""
@@ -59,6 +74,9 @@ class PatronictlContext(CommandContext):
             messages.write(self.message_stream, escape_lines(line) + "\n")
 
     def print_output(self, output: CommandOutput) -> ExitCode:
+        # While the DCS is unavailable, an empty list would claim that all members have stopped.
+        if self._command in _LISTS and self._has_read_keys and not self._parameters.get("everything"):
+            output = _without_silent(output)
         if self.output_format is Format.PRETTY and self._command in ANSWERS and not self._parameters.get("dry_run"):
             output = output._replace(pretty=tuple(ANSWERS[self._command](self, self._parameters, output)))
         return super().print_output(output)
@@ -79,6 +97,13 @@ def _ask_candidate(context: CommandContext, parameters: Parameters) -> str:
 def _ask_time(context: CommandContext, _: Parameters) -> str:
     return f"When should it take place (e.g. {context.local_time():%Y-%m-%dT%H:%M})  [now]: "
 
+
+REMOVAL = (
+    "Please confirm the cluster name to remove: ",
+    'You are about to remove all information in DCS for {cluster}, please type: "{sentence}": ',
+    "This cluster currently is healthy. Please specify the leader name to continue: ",
+)
+"""The questions of `remove`, which playbooks recognize by their text."""
 
 QUESTIONS: Mapping[str, Mapping[str, Question]] = {
     "switchover": {"leader": _ask_leader, "candidate": _ask_candidate, "scheduled": _ask_time},
@@ -151,6 +176,20 @@ def _paused(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterato
 
 def _edited(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
     yield "Configuration changed" if output.value["changed"] else "Not changed"
+
+
+def _without_silent(output: CommandOutput) -> CommandOutput:
+    """Leaves out the members that have no key, because scripts wait for a stopped member to leave the list."""
+
+    def shortened(table: Table) -> Table:
+        state = table.columns.index("State")
+        return table._replace(rows=tuple(row for row in table.rows if row[state] != SILENT))
+
+    return output._replace(
+        pretty=tuple(shortened(block) if isinstance(block, Table) else block for block in output.pretty),
+        rows=output.rows and shortened(output.rows),
+        value=[member for member in output.value if not member.get("silent")],
+    )
 
 
 def _listed(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:

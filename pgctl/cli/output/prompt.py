@@ -55,11 +55,14 @@ def on_terminal() -> bool:
     return sys.stdin is not None and not sys.stdin.closed and sys.stdin.isatty()
 
 
-def ask(question: str, hint: str) -> str:
+def ask(question: str, hint: str, *, wraps: bool = True) -> str:
     """Asks a question, and returns the answer without its newline. Raises UsageError when there is no answer to read."""
     if sys.stderr.isatty():
         _await_reader_of_stdout()
-    messages.write_lines(sys.stderr, escape(question.rstrip()), end=" ")
+    if wraps:
+        messages.write_lines(sys.stderr, escape(question.rstrip()), end=" ")
+    else:  # a program on a terminal looks for its text
+        messages.write(sys.stderr, escape(question))
     if not _can_read():
         messages.write(sys.stderr, "\n")
         raise UsageError("an answer is needed, and stdin is not a terminal", hint=hint)

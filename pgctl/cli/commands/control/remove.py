@@ -1,8 +1,10 @@
 """`pgctl remove`: delete a cluster's keys from the DCS."""
 
+from functools import partial
+
 import click
 
-from pgctl.cli import options, watch
+from pgctl.cli import options, patronictl, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -12,6 +14,11 @@ from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 SENTENCE = "Yes I am aware"
+_QUESTIONS = (
+    "Name of the cluster to remove: ",
+    'This deletes all of its keys from the DCS. Type "{sentence}": ',
+    "This cluster has a leader. Its name: ",
+)
 _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --confirm-leader NAME."
 
 
@@ -35,20 +42,22 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
         context.print_tables(cluster_view.render((pictures.draw(found),), for_people=watch.for_people(context)))
-    check_names(found, *(_ask_names(found) if confirm is None else (confirm, confirm_leader)))
+    check_names(found, *(_ask_names(context, found) if confirm is None else (confirm, confirm_leader)))
     context.sent_requests.append(f"removal of {found.scope}")
     count = context.store(found.scope).remove_cluster(budget=context.budget())
     return context.print_output(render(found, count))
 
 
-def _ask_names(cluster: Cluster) -> tuple[str, str | None]:
+def _ask_names(context: CommandContext, cluster: Cluster) -> tuple[str, str | None]:
     """Asks for the names of the cluster and of its leader."""
-    name = prompt.ask("Name of the cluster to remove: ", _HINT)
+    for_name, for_sentence, for_leader = _QUESTIONS if context.own_words else patronictl.REMOVAL
+    ask = partial(prompt.ask, hint=_HINT, wraps=context.own_words)
+    name = ask(for_name)
     if name != cluster.scope:
         return name, None
-    if prompt.ask(f'This deletes all of its keys from the DCS. Type "{SENTENCE}": ', _HINT) != SENTENCE:
+    if ask(for_sentence.format(cluster=name, sentence=SENTENCE)) != SENTENCE:
         raise PgctlError("nothing was removed: that was not the sentence")
-    return name, prompt.ask("This cluster has a leader. Its name: ", _HINT) if cluster.leader else None
+    return name, ask(for_leader) if cluster.leader else None
 
 
 def check_names(cluster: Cluster, name: str, leader: str | None) -> None:
