@@ -7,10 +7,10 @@ import argparse
 import threading
 import time
 
-from bench import report
 from bench.lost_host import Client, hosts, longest_gap, wait
 from pgctl.cli.connection_strings import DRIVERS, Destination
 from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from tests import report
 
 DIRECT = "directly, with all hosts in the string"
 LIMIT = 0.2

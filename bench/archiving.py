@@ -14,8 +14,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from bench import report
 from pgctl.backup import repository
+from tests import report
 from tests.contract import services
 from tests.e2e import cluster as clusters
 from tests.e2e import storage

@@ -1,6 +1,7 @@
 """kill -9 of the primary's postmaster under load: how long until writes are acknowledged again."""
 
-from bench import lab, report
+from bench import lab
+from tests import report
 
 
 def main() -> None:

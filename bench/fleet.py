@@ -22,7 +22,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from bench import report
 from bench.crowd import Crowd
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.tasks import Tasks
@@ -41,6 +40,7 @@ from pgctl.model.settings import Settings
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
+from tests import report
 from tests.contract import services
 
 CLOCK = SystemClock()

@@ -4,7 +4,8 @@ import subprocess
 import sys
 import time
 
-from bench import lab, report
+from bench import lab
+from tests import report
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
 

@@ -2,7 +2,8 @@
 
 import signal
 
-from bench import lab, report
+from bench import lab
+from tests import report
 from tests.e2e.cluster import Cluster
 from tests.e2e.split_brain import Overlap, SplitBrainDetector
 

@@ -20,10 +20,10 @@ from typing import NamedTuple
 import psycopg2
 from psycopg2.errors import ReadOnlySqlTransaction
 
-from bench import report
 from pgctl.cli.connection_strings import DRIVERS, Destination
 from pgctl.model import addresses
 from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from tests import report
 
 HOSTS = (1, 2, 3)
 MODES = {

@@ -12,8 +12,9 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from bench import lab, report
+from bench import lab
 from pgctl.cli.demo import plan as plans
+from tests import report
 from tests.balancer import HAPROXY, PGBOUNCER
 from tests.e2e import front
 from tests.e2e.cluster import Cluster

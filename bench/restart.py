@@ -2,7 +2,8 @@
 
 import sys
 
-from bench import lab, report
+from bench import lab
+from tests import report
 from tests.e2e.cluster import Cluster
 
 

@@ -8,8 +8,8 @@ import sys
 import tempfile
 import time
 
-from bench import report
 from bench.footprint import processor_time
+from tests import report
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import counting, report
+from bench import counting
 from bench.counting import TlsEnds
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
@@ -31,6 +31,7 @@ from pgctl.dcs.store import Applied
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
+from tests import report
 from tests.contract import services, services_kubernetes
 from tests.contract.conftest import Backend, backend_of, served
 from tests.contract.launchers import LAUNCHERS, Server

@@ -2,7 +2,8 @@
 
 import sys
 
-from bench import by_hand, lab, report
+from bench import by_hand, lab
+from tests import report
 from tests.e2e.cluster import Cluster
 
 

@@ -5,8 +5,9 @@ import os
 import sys
 from pathlib import Path
 
-from bench import lab, report
+from bench import lab
 from pgctl.cli.demo import plan as plans
+from tests import report
 from tests.e2e.cluster import Cluster
 from tests.versions import later_version
 

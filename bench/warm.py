@@ -15,8 +15,9 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from bench import lab, report
+from bench import lab
 from pgctl.cli.demo.plan import SUPERUSER
+from tests import report
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
 

@@ -28,6 +28,9 @@ TESTS = Path(__file__).parent
 _LINKS = pytest.StashKey[Path]()
 _MISSING = pytest.StashKey[str]()
 
+# A failed assertion shows its values also in the modules that tests share.
+pytest.register_assert_rewrite("tests.e2e", "tests.hosts", "tests.unit")
+
 collect_ignore = ["hosts"]
 """The tests on hosts need root and take minutes each. They are collected only if they are named, as by `make hosts-test`."""
 

@@ -12,9 +12,12 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+
+import psycopg2
+import pytest
 
 from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
@@ -206,3 +209,14 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
 
 def stop_fast(one: Member) -> None:
     one.server.stop(StopMode.FAST, deadline=soon())
+
+
+@contextmanager
+def all_connections_taken(of: Member) -> Iterator[None]:
+    """Those that are reserved for superusers as well."""
+    login = {"host": "127.0.0.1", "port": of.section.port, "user": "postgres", "password": PASSWORDS["postgres"]}
+    with ExitStack() as stack:
+        with pytest.raises(psycopg2.OperationalError, match="too many clients"):
+            while True:
+                stack.callback(psycopg2.connect(dbname="postgres", **login).close)
+        yield

@@ -22,7 +22,7 @@ from tests.contract import services
 from tests.contract.conftest import LEASES, BreakableBackend, backend_of, served
 from tests.contract.launchers import EVERY
 from tests.contract.services import PATIENCE, wait_for
-from tests.contract.test_contract_store import watching
+from tests.contract.watches import watching
 
 pytestmark = pytest.mark.contract
 

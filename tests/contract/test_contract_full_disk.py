@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.contract.full_disk import OWN_MOUNTS
-from tests.contract.test_contract_cut_off_leader import NEEDS, why_not
+from tests.contract.own_network import NEEDS, why_not
 
 pytestmark = [pytest.mark.contract, pytest.mark.slow]
 

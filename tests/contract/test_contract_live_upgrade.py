@@ -13,22 +13,17 @@ import pytest
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import StopMode
 from pgctl.model.values import sql_names
-from pgctl.postgresql import conninfo
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.sessions import Open
-from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon
+from tests.contract.logical_servers import LOGICAL, dsn, instance_of, open_on
+from tests.contract.pg_fixtures import CLOCK, Member, member, soon
 from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
-LOGICAL = {**DYNAMIC, "parameters": {"max_connections": 50, "shared_buffers": "16MB", "wal_level": "logical"}}
-LOGICAL["parameters"] |= {"log_statement": "all"}
 ODD = 'it\'s 100% "odd"'
 DATABASES = ("shop", ODD)
 TABLES = """
@@ -51,20 +46,6 @@ INSERT INTO no_key VALUES ({n}, 0.1 * {n});
 UPDATE no_key SET f = f + 1 WHERE n = {n} - 3;
 DELETE FROM no_key WHERE n = {n} - 9;
 """
-
-
-def dsn(one: Member, database: str) -> str:
-    keywords = {"host": "127.0.0.1", "port": one.section.port, "dbname": database}
-    return conninfo.text({**keywords, "user": "postgres", "password": PASSWORDS["postgres"]})
-
-
-def open_on(one: Member) -> Open:
-    return lambda database: connection.local(instance_of(one), "test", soon(), database=database)
-
-
-def instance_of(one: Member) -> Instance:
-    options = pg_options.merge(one.section.local, LOGICAL)
-    return Instance(one.section, "test", one.name, CLOCK, {}, options=options)
 
 
 class Clients(threading.Thread):

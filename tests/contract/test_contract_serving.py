@@ -17,9 +17,8 @@ from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.postgresql.sql import connection, observations, wraparound
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.units import Seconds
-from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
+from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, all_connections_taken, member, soon, stop_fast
 from tests.contract.services import wait_for
-from tests.contract.test_contract_without_session import all_connections_taken
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 

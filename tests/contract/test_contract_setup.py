@@ -16,7 +16,7 @@ from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.steps import Command, File
 from tests.contract import services
-from tests.unit.setup.test_setup_plan import MEMBER
+from tests.unit.setup.examples import MEMBER
 
 ADDRESSES = {"db1": "127.0.77.1", "db2": "127.0.77.2"}
 """etcd has its usual ports there, so these tests take turns."""

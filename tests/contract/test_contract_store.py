@@ -1,11 +1,10 @@
 """What every store obeys: the seven verbs of pgctl/dcs/store.py, alone and against each other."""
 
 import json
-import threading
 import time
-from collections.abc import Iterator, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
@@ -15,10 +14,11 @@ from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
 from pgctl.model.cluster import Revision
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.primitives.units import Seconds
 from tests.contract.conftest import EVERY_SERVER, LEASES, ONE_SERVER, Backend
 from tests.contract.services import PATIENCE, in_processes, wait_for
+from tests.contract.watches import watching
 
 pytestmark = pytest.mark.contract
 
@@ -26,8 +26,6 @@ SOON = Seconds(PATIENCE)
 TTL = Seconds(120)
 SHORT = Seconds(2)
 """The ttl where expiry is the subject."""
-FOREVER = Seconds(3600)
-"""A budget that no test outlasts."""
 CLOCK = SystemClock()
 
 every_server = pytest.mark.parametrize("backend", ["inproc", "sqlite", *EVERY_SERVER], indirect=True)
@@ -418,32 +416,6 @@ def test_a_holder_believes_no_longer_than_others_wait(backend: Backend) -> None:
 
 
 # --- watch ---
-
-
-class Heard(list[frozenset[str]]):
-    """The sets of keys that a watch has reported."""
-
-    def wait(self, key: str) -> None:
-        wait_for(lambda: any(key in keys for keys in self), what=f"a watch to report {key}")
-
-
-@contextmanager
-def watching(store: Store, since: Revision) -> Iterator[Heard]:
-    """A watch in a thread. Its budget never ends, so what it reports it has been woken for, and only `close` ends it."""
-    heard, ended = Heard(), Future[None]()
-
-    def watch() -> None:
-        try:
-            ended.set_result(store.watch(since, heard.append, budget=FOREVER))
-        except PgctlError as error:
-            ended.set_exception(error)
-
-    threading.Thread(target=watch, daemon=True).start()
-    try:
-        yield heard
-    finally:
-        store.close()
-        ended.result(PATIENCE)
 
 
 @every_server

@@ -18,8 +18,8 @@ from pgctl.primitives.units import Seconds
 from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.postgresql import column_marks, place
 from tests.contract.full_disk import fill
+from tests.contract.logical_servers import LOGICAL, dsn, open_on
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast
-from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, open_on
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 

@@ -18,9 +18,9 @@ from pgctl.upgrade.cli import catalogs, databases
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.postgresql import build, definitions, publisher, sessions, subscriber
 from pgctl.upgrade.postgresql.handover import Handover
+from tests.contract.logical_servers import LOGICAL, dsn, instance_of, open_on
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
-from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, instance_of, open_on
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 

@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import StopMode
 from pgctl.postgresql.server import Server
 from pgctl.primitives.units import Seconds
-from tests.contract.pg_fixtures import CLOCK, PASSWORDS, Member, member, soon, stop_fast
+from tests.contract.pg_fixtures import CLOCK, Member, all_connections_taken, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -38,17 +37,6 @@ def first_look(of: Member, **section: object) -> ServerState:
         return server.probe(Seconds(60))
     finally:
         server.close()
-
-
-@contextmanager
-def all_connections_taken(of: Member) -> Iterator[None]:
-    """Those that are reserved for superusers as well."""
-    login = {"host": "127.0.0.1", "port": of.section.port, "user": "postgres", "password": PASSWORDS["postgres"]}
-    with ExitStack() as stack:
-        with pytest.raises(psycopg2.OperationalError, match="too many clients"):
-            while True:
-                stack.callback(psycopg2.connect(dbname="postgres", **login).close)
-        yield
 
 
 def test_a_refused_session_does_not_make_a_server_silent(pair: tuple[Member, Member]) -> None:

@@ -6,59 +6,24 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
 
 import pytest
 from kazoo.security import make_digest_acl_credential
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
-from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
+from pgctl.dcs.store import ABSENT, Rejected
 from pgctl.dcs.zookeeper import tree
-from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract.conftest import Servers
 from tests.contract.proxy import proxy
 from tests.contract.services import wait_for
+from tests.contract.zookeeper_stores import CLOCK, SOON, TTL, Open, applied, keys_of, opened, port
+
+__all__ = ["opened", "port"]
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("zookeeper")]
-
-SOON = Seconds(30)
-TTL = Seconds(30)
-CLOCK = SystemClock()
-
-Open = Callable[..., Store]
-
-
-@pytest.fixture
-def opened() -> Iterator[Open]:
-    """Opens stores of one fresh cluster, and closes them."""
-    stores: list[Store] = []
-    namespace = uuid.uuid4().hex
-
-    def open_store(*ports: int, **options: object) -> Store:
-        hosts = [f"127.0.0.1:{port}" for port in ports]
-        stores.append(factory.open_store(StoreSection("zookeeper", {"hosts": hosts, **options}, namespace, "prod"), CLOCK))
-        return stores[-1]
-
-    yield open_store
-    for store in stores:
-        store.close()
-
-
-@pytest.fixture
-def port(servers: Servers) -> int:
-    return servers.get("zookeeper").port
-
-
-def applied(answer: Applied | Rejected) -> Applied:
-    assert isinstance(answer, Applied), answer
-    return answer
-
-
-def keys_of(store: Store) -> set[str]:
-    return set(store.snapshot(budget=SOON).items)
 
 
 # --- sessions ---

@@ -18,7 +18,7 @@ from pgctl.primitives.units import Seconds
 from tests.contract import services_zookeeper
 from tests.contract.certificates import Authority
 from tests.contract.services import free_ports, wait_for
-from tests.contract.test_contract_zookeeper import CLOCK, SOON, TTL, applied, keys_of, opened, port
+from tests.contract.zookeeper_stores import CLOCK, SOON, TTL, applied, keys_of, opened, port
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("zookeeper")]
 __all__ = ["opened", "port"]

@@ -14,7 +14,7 @@ from pgctl.primitives.units import Seconds
 from tests.contract import services_zookeeper
 from tests.contract.services import wait_for
 from tests.contract.services_zookeeper import Zookeeper
-from tests.contract.test_contract_zookeeper import CLOCK, SOON, TTL, applied, opened
+from tests.contract.zookeeper_stores import CLOCK, SOON, TTL, applied, opened
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("zookeeper")]
 __all__ = ["opened"]

@@ -8,22 +8,10 @@ from pathlib import Path
 import pytest
 import urllib3
 
+from tests.e2e.webhook import BEAT, SECRET, Webhook
 from tests.signals import send
-from tests.unit.cli.fake_cluster import FakeAgent
 
 pytestmark = pytest.mark.e2e
-
-SECRET = "/services/T0/s3cr3t"
-BEAT = "/ping/s3cr3t"
-
-
-class Webhook(FakeAgent):
-    @property
-    def setting(self):
-        return {"notify": {"url": self.url.replace("/patroni", SECRET), "heartbeat": self.url.replace("/patroni", BEAT)}}
-
-    def received(self, event):
-        return [body for _, _, body in self.changes() if body["pgctl"]["event"] == event]
 
 
 @pytest.fixture

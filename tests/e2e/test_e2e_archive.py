@@ -10,7 +10,7 @@ from pgctl.backup import continuity
 from pgctl.model import timeline as timelines
 from tests.e2e import archive
 from tests.e2e.editing import edit
-from tests.e2e.test_e2e_recover import drop_a_table, open_socket
+from tests.e2e.recovery import drop_a_table, open_socket
 
 pytestmark = pytest.mark.e2e
 

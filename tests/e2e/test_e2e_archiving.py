@@ -22,7 +22,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.wal import archive
 from tests.e2e import storage
-from tests.e2e.test_e2e_scheduled_backups import LONG, archive_all, backup, data_dir, listing, own_directory, settings
+from tests.e2e.backups import LONG, archive_all, backup, data_dir, listing, own_directory, settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.e2e.test_e2e_holdups import synchronous
+from tests.e2e.synchrony import await_synchronous
 from tests.signals import send_all
 
 pytestmark = pytest.mark.e2e
@@ -15,7 +15,7 @@ RECYCLING = {"use_pg_rewind": True, "parameters": {"shared_buffers": "16MB", "wa
 def test_a_busy_primary_that_crashes_is_replaced_and_rewound(build):
     cluster = build(settings={"synchronous_mode": True, "failover_on_crash": True, "postgresql": RECYCLING}).start()
     leader = cluster.leader()
-    standby = synchronous(cluster)
+    standby = await_synchronous(cluster)
     cluster.query(leader, "CREATE TABLE kept (n int)")
     for number in range(7):
         cluster.query(

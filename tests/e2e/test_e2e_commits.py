@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from pgctl.postgresql.process import postmaster as postmasters
-from tests.e2e.test_e2e_synchronous import WAITING, standbys, synchronous
+from tests.e2e.synchrony import WAITING, standbys, synchronous
 from tests.signals import send_all
 
 pytestmark = pytest.mark.e2e

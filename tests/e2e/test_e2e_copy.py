@@ -10,9 +10,9 @@ import psycopg2
 import pytest
 
 from tests.contract import services
+from tests.e2e.backups import LONG, archive_all, backup, data_dir, settings
 from tests.e2e.cluster import PGCTL, STEADY, Cluster
 from tests.e2e.editing import edit, section
-from tests.e2e.test_e2e_scheduled_backups import LONG, archive_all, backup, data_dir, settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 

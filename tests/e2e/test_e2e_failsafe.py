@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 import urllib3
 
-from bench import away
 from pgctl.model.settings import NEW_CLUSTER
 from pgctl.primitives.units import Seconds
 from tests.contract.proxy import Proxy
 from tests.e2e import cluster as clusters
+from tests.e2e import store_outage
 from tests.e2e.cluster import QUICK, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.split_brain import SplitBrainDetector
@@ -143,7 +143,7 @@ def shipped(tmp_path: Path) -> Iterator[tuple[Cluster, Proxy]]:
     """A cluster with the settings of new ones, and the way to its store."""
     if reason := clusters.why_not("etcd3"):
         pytest.skip(reason)
-    with away.running(str(tmp_path / "shipped")) as found:
+    with store_outage.running(str(tmp_path / "shipped")) as found:
         yield found
 
 
@@ -166,5 +166,7 @@ def test_with_the_settings_of_new_clusters_a_store_may_be_away_for_a_minute(ship
     made, _ = shipped
     leader = made.wait_leader()
     server = made.server(leader)
-    seen = away.harmed(made, lambda: stop_store(made, signal.SIGSTOP), lambda: bring_store_back(made, signal.SIGSTOP), 60.0)
+    seen = store_outage.harmed(
+        made, lambda: stop_store(made, signal.SIGSTOP), lambda: bring_store_back(made, signal.SIGSTOP), 60.0
+    )
     assert (seen.others, seen.lost) == (0, 0) and made.server(leader) == server

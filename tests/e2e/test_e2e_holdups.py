@@ -16,6 +16,7 @@ from tests.e2e import editing
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.split_brain import SplitBrainDetector, overlaps
+from tests.e2e.synchrony import await_synchronous
 from tests.e2e.writer import Writer
 from tests.signals import send, send_all
 
@@ -70,19 +71,6 @@ def receiver_frozen(cluster: Cluster, name: str) -> Iterator[None]:
         send_all(receiver, signal.SIGCONT)
 
 
-def synchronous(cluster: Cluster, other_than: str = "") -> str:
-    """Waits for one synchronous standby of the present leader."""
-    found: list[str] = []
-
-    def reached() -> bool:
-        state = cluster.read()
-        found[:] = state.sync.standbys if state and state.sync.leader == state.leader_name else ()
-        return len(found) == 1 and found != [other_than]
-
-    cluster.wait("a standby is synchronous", reached)
-    return found[0]
-
-
 def switch_to(cluster: Cluster, candidate: str, *more: str) -> str:
     done = cluster.pgctl("switchover", "--candidate", candidate, "--force", *more)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -91,15 +79,15 @@ def switch_to(cluster: Cluster, candidate: str, *more: str) -> str:
 
 def test_a_switchover_makes_its_candidate_synchronous_first(build: Build) -> None:
     cluster = build({"synchronous_mode": True, "failsafe_mode": True}).start()
-    leader, usual = cluster.wait_leader(), synchronous(cluster)
+    leader, usual = cluster.wait_leader(), await_synchronous(cluster)
     (other,) = set(cluster.replicas()) - {usual}
     assert f"{other} will first be made a synchronous standby" in switch_to(cluster, other, "--dry-run")
-    assert synchronous(cluster) == usual
+    assert await_synchronous(cluster) == usual
     with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         assert "may be lost" not in switch_to(cluster, other)
         assert cluster.wait_leader(other_than=leader) == other
-        synchronous(cluster)
+        await_synchronous(cluster)
         writer.wait_more(20)
     assert writer.lost() == () and not overlaps(detector.spans)
 
@@ -244,13 +232,13 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
 @pytest.mark.slow
 def test_a_synchronous_standby_that_does_not_confirm_is_replaced_or_reported(build: Build) -> None:
     cluster = build({"synchronous_mode": True, "loop_wait": 50, "postgresql": {"parameters": PATIENT}}).start()
-    leader, slow = cluster.wait_leader(), synchronous(cluster)
+    leader, slow = cluster.wait_leader(), await_synchronous(cluster)
     with Writer(cluster) as writer, receiver_frozen(cluster, slow):
-        prompt = synchronous(cluster, other_than=slow)
+        prompt = await_synchronous(cluster, other_than=slow)
         writer.wait_more(20)
         with receiver_frozen(cluster, prompt):
             cluster.wait("it is reported", lambda: f"commits wait for {prompt}" in cluster.pgctl("list", "--check").stderr)
-            assert synchronous(cluster) == prompt
+            assert await_synchronous(cluster) == prompt
         writer.wait_more(20)
     assert f"too slow to confirm: {slow}" in cluster.log(leader)
 
@@ -275,7 +263,7 @@ def test_the_last_commits_are_fetched_from_a_member_that_may_not_be_promoted(
     cluster.lose_host(candidate)
     cluster.end_lease(candidate)
     if settings:
-        assert synchronous(cluster, other_than=candidate) == tagged
+        assert await_synchronous(cluster, other_than=candidate) == tagged
     cluster.wait("the leader has noticed", lambda: candidate not in (cluster.read().failsafe or ()))
     cluster.query(leader, "CREATE TABLE late AS SELECT generate_series(1, 100)")
     ((end,),) = cluster.query(leader, "SELECT pg_current_wal_lsn()")
@@ -293,7 +281,7 @@ def test_the_last_commits_are_fetched_from_a_member_that_may_not_be_promoted(
 def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, former: str) -> None:
     """The snapshot names the former leader. One that is down has never heard of the promotion, and returns with etcd."""
     cluster = build({"synchronous_mode": True}).start()
-    old, new = cluster.wait_leader(), synchronous(cluster)
+    old, new = cluster.wait_leader(), await_synchronous(cluster)
     data, snapshot = cluster.plan.path("dcs"), cluster.plan.path("snapshot")
 
     send(cluster.store, signal.SIGSTOP)

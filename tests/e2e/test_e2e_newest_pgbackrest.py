@@ -5,11 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.contract import services
-from tests.e2e.test_e2e_recover import now
-from tests.e2e.test_e2e_scheduled_backups import LONG, backup, settings
-
-NEWEST = services.find("pgbackrest-newest")
+from tests.e2e.backups import LONG, NEWEST, backup, settings
+from tests.e2e.recovery import now
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not NEWEST, reason="the newest pgBackRest is not there: make services")]
 

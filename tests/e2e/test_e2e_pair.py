@@ -2,16 +2,16 @@
 
 import json
 import signal
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-import urllib3
 
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import STEADY, Cluster
-from tests.e2e.test_e2e_alerts import SECRET, Webhook
+from tests.e2e.pairs import await_ready, paired, rows, succeeds, tell, verdict
+from tests.e2e.webhook import SECRET, Webhook
 
 pytestmark = pytest.mark.e2e
 
@@ -22,68 +22,12 @@ def pair(tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
         yield both
 
 
-@contextmanager
-def paired(tmp_path: Path, shared: Mapping[str, object]) -> Iterator[tuple[Cluster, Cluster]]:
-    """Two clusters of one member each, paired by hand as `pgctl setup --standby-of` would."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
-    with ExitStack() as stack:
-        main = stack.enter_context(Cluster(str(tmp_path / "main"), nodes=1, settings=shared, head_start=True).running())
-        main.query("pg1", "CREATE TABLE told (what text)")
-        remote = {"host": "127.0.0.1", "port": main.plan.node("pg1").port}
-        settings = {**shared, "pair": record(main), "standby_cluster": remote}
-        standby = Cluster(str(tmp_path / "dr"), nodes=1, settings=settings, beside=main, head_start=True)
-        main.raw_put("config", json.dumps({**json.loads(main.raw_get("config")), "pair": record(standby, first=True)}))
-        yield main, stack.enter_context(standby.running())
-
-
-def record(partner: Cluster, *, first: bool = False) -> dict[str, object]:
-    (node,) = partner.plan.nodes
-    address = {
-        "api_url": f"http://127.0.0.1:{node.rest_port}/patroni",
-        "conn_url": f"postgres://127.0.0.1:{node.port}/postgres",
-    }
-    return {
-        "id": "e2e",
-        "partner": partner.plan.scope,
-        "first": first,
-        "term": {"number": 1},
-        "members": {node.name: address},
-    }
-
-
-def verdict(cluster: Cluster) -> dict:
-    try:
-        return cluster.api_document(cluster.names[0], "/overview")["verdict"]
-    except urllib3.exceptions.NewConnectionError:  # the agent is starting
-        return {"findings": [], "lines": {}}
-
-
-def await_ready(*both: Cluster) -> None:
-    for cluster in both:
-        cluster.wait("a switch would work", lambda: "ready for a switchover" in str(verdict(cluster)["lines"]))  # noqa: B023
-
-
 def checks_found(cluster: Cluster) -> list[str]:
     return [finding["check"] for finding in verdict(cluster)["findings"]]
 
 
 def await_finding(cluster: Cluster, check: str) -> None:
     cluster.wait(f"the finding {check}", lambda: check in checks_found(cluster))
-
-
-def succeeds(cluster: Cluster, *words: str) -> str:
-    done = cluster.pgctl(*words)
-    assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(30)
-    return done.stdout
-
-
-def rows(cluster: Cluster) -> set[str]:
-    return {what for (what,) in cluster.query(cluster.names[0], "SELECT what FROM told")}
-
-
-def tell(cluster: Cluster, what: str) -> None:
-    cluster.query(cluster.names[0], f"INSERT INTO told VALUES ('{what}')")
 
 
 def test_the_primary_role_moves_by_plan_and_in_an_emergency(pair: tuple[Cluster, Cluster]) -> None:

@@ -10,10 +10,10 @@ import psycopg2
 import pytest
 
 from pgctl.backup.repository import OWN_FILE
+from tests.e2e.backups import LONG, archive_all, backup, data_dir, own_directory, settings
 from tests.e2e.cluster import STEADY, Cluster
-from tests.e2e.test_e2e_histories import Sites
-from tests.e2e.test_e2e_pair import await_ready, paired, rows, succeeds, tell, verdict
-from tests.e2e.test_e2e_scheduled_backups import LONG, archive_all, backup, data_dir, own_directory, settings
+from tests.e2e.pair_backups import Sites
+from tests.e2e.pairs import await_ready, paired, rows, succeeds, tell, verdict
 
 pytestmark = pytest.mark.e2e
 

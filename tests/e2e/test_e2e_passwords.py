@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,18 +11,12 @@ import yaml
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import edit, section
+from tests.e2e.passwords import ROLES, accounts, break_sessions
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 
-ROLES = {"superuser": "postgres", "replication": "replicator", "rewind": "rewinder"}
 NEW = {name: f"the new {name}'s: \\" for name in (*ROLES, "restapi")}
-
-
-def accounts(document: Mapping[str, object]) -> dict[str, dict[str, object]]:
-    """Each `authentication` of a member's file."""
-    roles = section(document, "postgresql", "authentication")
-    return {**{name: section(roles, name) for name in ROLES}, "restapi": section(document, "restapi", "authentication")}
 
 
 def take_new(document: dict[str, object]) -> None:
@@ -33,25 +27,6 @@ def take_new(document: dict[str, object]) -> None:
 def forget_old(document: dict[str, object]) -> None:
     for account in accounts(document).values():
         del account["previous_password"]
-
-
-def break_sessions(cluster: Cluster) -> None:
-    """Those of the agents and of the standby. They come back, so each was let in."""
-    leader = cluster.wait_leader()
-    standbys = "backend_type = 'walsender' AND application_name <> 'pgctl replication'"  # that one is an agent's trial
-    ours = f"FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat' OR {standbys}"
-    before = {(name, *row) for name in cluster.names for row in cluster.query(name, f"SELECT pid {ours}")}
-    assert len(before) == 2 * len(cluster.names) - 1
-    for name in cluster.names:
-        cluster.query(name, f"SELECT pg_terminate_backend(pid) {ours}")
-
-    def back() -> bool:
-        now = {(name, *row) for name in cluster.names for row in cluster.query(name, f"SELECT pid {ours}")}
-        return len(now) == len(before) and not now & before
-
-    cluster.wait("agents and standbys are connected again", back)
-    cluster.wait_healthy()
-    assert cluster.leader() == leader
 
 
 def logins(cluster: Cluster, name: str) -> list[str]:

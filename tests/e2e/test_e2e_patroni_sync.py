@@ -8,7 +8,7 @@ import pytest
 from tests.e2e import cluster as clusters
 from tests.e2e import patroni_peer
 from tests.e2e.patroni_peer import PATRONI, PGCTL, SETTINGS, MixedCluster
-from tests.e2e.test_e2e_synchronous import standbys, synchronous
+from tests.e2e.synchrony import standbys, synchronous
 from tests.e2e.writer import Writer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.store("etcd3"), pytest.mark.timeout(400)]

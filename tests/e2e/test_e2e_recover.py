@@ -3,40 +3,16 @@
 import json
 import shutil
 import signal
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-import psycopg2
 import pytest
 
 from tests.e2e import archive
 from tests.e2e.editing import edit
+from tests.e2e.recovery import drop_a_table, now, open_socket, rows
 
 pytestmark = pytest.mark.e2e
-
-
-def now(cluster, name):
-    """The server's time, once a transaction is over that came before it."""
-    ((text,),) = cluster.query(name, "SELECT clock_timestamp()::text")
-    return text
-
-
-def rows(cluster, name):
-    """Of the table that was dropped; None while they cannot be read."""
-    with suppress(psycopg2.Error):
-        return cluster.query(name, "SELECT count(*) FROM lost")[0][0]
-    return None
-
-
-def drop_a_table(cluster):
-    """After the moment that is returned."""
-    leader = cluster.leader()
-    cluster.query(leader, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
-    moment = now(cluster, leader)
-    cluster.query(leader, "DROP TABLE lost")
-    cluster.query(leader, "CREATE TABLE later (id int)")
-    return moment
 
 
 def assert_serves(cluster):
@@ -212,12 +188,6 @@ def test_an_incremental_backup_is_made_whole(build, tmp_path):
     found = cluster.pgctl("recover", "--to", moment, "--member", name, "--only", "--force")
     assert found.returncode == 0 and "monday" in found.stdout, found
     assert rows(cluster, name) == 100 and cluster.query(name, "SELECT count(*) FROM kept") == [(1000,)]
-
-
-def open_socket(directory, document):
-    """pgBackRest reaches a local server by its socket alone."""
-    document["postgresql"]["parameters"]["unix_socket_directories"] = directory
-    document["postgresql"]["pg_hba"].append("local all all scram-sha-256")
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgBackRest is not installed")

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from tests.e2e.test_e2e_recover import drop_a_table, rows
-from tests.e2e.test_e2e_scheduled_backups import LONG, archive_all, backup, listing, settings
+from tests.e2e.backups import LONG, archive_all, backup, listing, settings
+from tests.e2e.recovery import drop_a_table, rows
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 

@@ -1,7 +1,6 @@
 """Backups work on every kind of repository. Each is a server on the loopback."""
 
 import os
-import shlex
 import shutil
 from datetime import UTC, datetime
 from pathlib import Path
@@ -10,9 +9,7 @@ import pytest
 
 from tests.contract import services
 from tests.e2e import storage
-from tests.e2e.cluster import PGCTL, STEADY, Cluster
-from tests.e2e.editing import edit, section
-from tests.e2e.test_e2e_scheduled_backups import (
+from tests.e2e.backups import (
     LONG,
     archive_all,
     backup,
@@ -21,44 +18,17 @@ from tests.e2e.test_e2e_scheduled_backups import (
     own_directory,
     rows,
     settings,
-    state,
 )
+from tests.e2e.recovery import fail_over, moment_after_backup, passphrase, rebuilt
+
+__all__ = ["passphrase"]
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
-
-
-@pytest.fixture
-def passphrase(tmp_path):
-    (tmp_path / "passphrase").write_text("open sesame")
-    return "--passphrase-file", str(tmp_path / "passphrase")
 
 
 def use_newest_pgbackrest(monkeypatch):
     newest = services.find("pgbackrest-newest") or pytest.skip("the newest pgBackRest is not there: make services")
     monkeypatch.setenv("PATH", f"{Path(newest).resolve().parent}{os.pathsep}{os.environ['PATH']}")
-
-
-def rebuilt(lost, directory, *words):
-    """A new cluster of one member, not started, that has nothing but a repository and its keys."""
-    lost.stop()
-    cluster = Cluster(str(directory), nodes=1, settings={**STEADY, **settings()}, bin_dir=lost.plan.bin_dir)
-    method = {"command": shlex.join([*PGCTL, "backup", "bootstrap", *map(str, words)]), "keep_existing_recovery_conf": True}
-    edit(cluster.plan, "pg1", lambda document: section(document, "bootstrap").update(method="restore", restore=method))
-    return cluster
-
-
-def fail_over(cluster):
-    """Loses the primary's host, and returns the names of that member and of the next primary."""
-    leader = cluster.leader()
-    cluster.wait_replayed(leader)
-    cluster.lose_host(leader)
-    cluster.end_lease(leader)
-    return leader, cluster.wait_leader(other_than=leader)
-
-
-def moment_after_backup(cluster, leader):
-    cluster.wait("the backup's second is over", lambda: cluster.clock.wall() > state(cluster).restorable_from)
-    return cluster.query(leader, "SELECT clock_timestamp()::text")[0][0]
 
 
 @pytest.mark.parametrize(

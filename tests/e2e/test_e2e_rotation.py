@@ -16,7 +16,7 @@ from pgctl.config.layout import Layout
 from pgctl.setup import ca, host
 from tests.e2e.cluster import PATIENCE, PGCTL, Cluster
 from tests.e2e.editing import section
-from tests.e2e.test_e2e_passwords import accounts, break_sessions
+from tests.e2e.passwords import accounts, break_sessions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 

@@ -7,10 +7,7 @@ import shutil
 import signal
 import stat
 import subprocess
-from contextlib import suppress
-from pathlib import Path
 
-import psycopg2
 import pytest
 
 from pgctl.backup import contents, origin
@@ -19,56 +16,11 @@ from pgctl.backup import service as services
 from pgctl.model.backup import pgbackrest_needed
 from pgctl.postgresql.config import own_file
 from tests.e2e import storage
-from tests.e2e.archive import switch_and_wait
+from tests.e2e.backups import LONG, archive_all, backup, data_dir, listing, own_directory, rows, settings, state
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.upgrading import let_pg_upgrade_in
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
-
-LONG = 240
-
-
-def settings(**parameters):
-    """As `pgctl setup` leaves it. Restores are tested on request only."""
-    own = {"archive_mode": "on", "archive_command": "/bin/true", "max_connections": 50, "shared_buffers": "16MB"}
-    return {"restore_test_interval": 0, "postgresql": {"use_pg_rewind": True, "parameters": own | parameters}}
-
-
-def backup(cluster, *words, code=0):
-    done = cluster.pgctl("backup", *map(str, words), timeout=LONG)
-    assert done.returncode == code, f"{done}\n{cluster.last_words()}"
-    return done.stdout + done.stderr
-
-
-def listing(cluster, code=0):
-    done = cluster.pgctl("backup", "list", "-f", "json", timeout=LONG)
-    assert done.returncode == code, done
-    return json.loads(done.stdout)
-
-
-def state(cluster):
-    return cluster.read().backup.first
-
-
-def data_dir(cluster, name):
-    return Path(cluster.plan.data_dir(cluster.plan.node(name)))
-
-
-def own_directory(cluster, name):
-    return Path(f"{data_dir(cluster, name)}.pgbackrest")
-
-
-def archive_all(cluster):
-    """Writes, and returns the segment once it is archived."""
-    leader = cluster.leader()
-    cluster.query(leader, "CREATE TABLE IF NOT EXISTS t (id int); INSERT INTO t VALUES (1)")
-    return switch_and_wait(cluster, leader)
-
-
-def rows(cluster, name):
-    with suppress(psycopg2.Error):
-        return cluster.query(name, "SELECT count(*) FROM t")[0][0]
-    return None
 
 
 def restored_as_by_setup(own, data):

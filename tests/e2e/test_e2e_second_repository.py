@@ -10,8 +10,8 @@ import psycopg2
 import pytest
 
 from tests.e2e import storage
-from tests.e2e.test_e2e_repository_kinds import fail_over, moment_after_backup, passphrase, rebuilt
-from tests.e2e.test_e2e_scheduled_backups import LONG, archive_all, backup, data_dir, listing, own_directory, rows, settings
+from tests.e2e.backups import LONG, archive_all, backup, data_dir, listing, own_directory, rows, settings
+from tests.e2e.recovery import fail_over, moment_after_backup, passphrase, rebuilt
 
 __all__ = ["passphrase"]
 

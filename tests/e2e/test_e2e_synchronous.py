@@ -5,7 +5,7 @@ The judge is a client that writes all the time: what it was told is committed mu
 
 import logging
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
@@ -14,33 +14,14 @@ from pgctl.postgresql.process import postmaster as postmasters
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.split_brain import SplitBrainDetector
+from tests.e2e.synchrony import NAMES, WAITING, standbys, synchronous
 from tests.e2e.writer import Writer, note
 from tests.signals import send_all
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
 log = logging.getLogger("e2e")
 
-NAMES = "SHOW synchronous_standby_names"
-WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 WAIT = "commits wait for one"
-
-
-def synchronous(cluster: Cluster, count: int) -> Callable[[], bool]:
-    """Whether the leader has published so many standbys, and PostgreSQL waits for all of them."""
-
-    def reached() -> bool:
-        state = cluster.read()
-        if state is None or state.leader is None or state.sync.leader != state.leader.name:
-            return False
-        listed = str(cluster.query(state.leader.name, NAMES)[0][0])
-        return len(state.sync.standbys) == count and all(name in listed for name in state.sync.standbys)
-
-    return reached
-
-
-def standbys(cluster: Cluster) -> tuple[str, ...]:
-    state = cluster.read()
-    return state.sync.standbys if state else ()
 
 
 def survives(cluster: Cluster, count: int) -> None:

@@ -11,7 +11,7 @@ import pytest
 from pgctl.model.upgrade import Step
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.test_e2e_upgrade_live import begin, first, version
+from tests.e2e.live_upgrade import begin, first, version
 from tests.e2e.upgrading import all_hosts, left_over, prepare_live
 from tests.e2e.writer import Writer
 

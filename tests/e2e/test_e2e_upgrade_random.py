@@ -20,7 +20,7 @@ import pytest
 from pgctl.model import membership
 from pgctl.model.upgrade import Step, UpgradePlan
 from tests.e2e.cluster import Cluster
-from tests.e2e.test_e2e_upgrade_live import version
+from tests.e2e.live_upgrade import version
 from tests.e2e.upgrading import all_hosts, left_over, prepare_live
 
 MINUTES, SEED = float(os.environ.get("PGCTL_UPGRADE_MINUTES", "3")), int(os.environ.get("PGCTL_UPGRADE_SEED", "1"))

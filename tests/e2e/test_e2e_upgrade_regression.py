@@ -13,7 +13,7 @@ import psycopg2
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.test_e2e_upgrade_live import ready  # noqa: F401
+from tests.e2e.live_upgrade import ready  # noqa: F401
 from tests.e2e.upgrading import dump, fix_obstacles, run
 from tests.e2e.writer import Writer, note
 

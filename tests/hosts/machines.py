@@ -13,6 +13,8 @@ from pgctl.model import addresses
 from tests.hosts import snapshots
 from tests.hosts.shell import PATIENCE, Failed, Shell, log, wait_for
 
+PURGE = "DEBIAN_FRONTEND=noninteractive DPKG_MAINTSCRIPT_PACKAGE=postgresql-15 /var/lib/dpkg/info/postgresql-15.postrm purge"
+"""What `apt purge` does to every server of a version."""
 ROOT = Path(__file__).parents[2]
 PROXIES = "haproxy pgbouncer keepalived"
 """The packages that pgctl recommends for its proxies."""

@@ -1,7 +1,7 @@
 """A server with data is adopted. Its settings reach the other hosts, and no package can delete its data or configuration."""
 
-PURGE = "DEBIAN_FRONTEND=noninteractive DPKG_MAINTSCRIPT_PACKAGE=postgresql-15 /var/lib/dpkg/info/postgresql-15.postrm purge"
-"""What `apt purge` does to every server of a version."""
+from tests.hosts.machines import PURGE
+
 _OWN_SETTINGS = b"""\
 timezone = 'Asia/Tokyo'
 archive_mode = on

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.hosts.obstacles import AS_POSTGRES, refused
 from tests.hosts.shell import log, wait_for
-from tests.hosts.test_obstacles import AS_POSTGRES, refused
 
 _DATA = "/var/lib/postgresql/own"
 _BIN = "/opt/vendor/bin"

@@ -1,4 +1,4 @@
-"""Measures what an idle host costs, and what the proxies add to a switchover: see bench/idle_host.py and bench/address.py.
+"""Measures what an idle host costs, and what the proxies add to a switchover: see idle_host.py and bench/address.py.
 
 The cluster is first as the README installs it, then has all that docs/guide/production.md adds, and then two more hosts.
 ROUNDS=5 is the number of switchovers, and WATCH=60 the seconds for which idle hosts are watched.
@@ -12,7 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench import idle_host, report
+from tests import report
+from tests.hosts import idle_host
 from tests.hosts.machines import PROXIES, at_once, password_in
 
 _WATCHED = float(os.environ.get("WATCH") or idle_host.WATCHED)

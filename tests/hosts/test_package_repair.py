@@ -5,9 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.application import Application
-from tests.hosts.machines import script
+from tests.hosts.machines import PURGE, script
 from tests.hosts.shell import log, wait_for
-from tests.hosts.test_adopt import PURGE
 
 _PROCESSES = "systemctl show -P MainPID pgctl-agent pgctl-etcd; head -n 1 /var/lib/postgresql/15/main/postmaster.pid"
 _NEEDRESTART_SPARES_AGENT = (

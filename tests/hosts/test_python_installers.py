@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.hosts.machines import ROOT, script
-from tests.hosts.test_obstacles import refused
+from tests.hosts.obstacles import refused
 
 _PROCESSES = "systemctl show -P MainPID pgctl-agent pgctl-etcd; pgrep -xo postgres"
 _OFFLINE = "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/srv/wheels UV_OFFLINE=1 UV_FIND_LINKS=/srv/wheels"

@@ -2,45 +2,9 @@
 
 import pytest
 
-from tests.hosts.application import Application
-from tests.hosts.shell import log, wait_for
+from tests.hosts.losses import lose_two_hosts
 
 
 @pytest.mark.also_ipv6
 def test_the_last_host_can_continue_alone(hosts):
     lose_two_hosts(hosts.start_cluster())
-
-
-def lose_two_hosts(hosts):
-    db1 = hosts[1]
-    application = Application(hosts)
-    db1.await_synchronous_standby()
-    survivor = db1.with_role("Replica") or hosts[2]
-    other = hosts[5 - survivor.number]
-    application.await_writes()
-    application.stop()
-    replayed = f"select pg_last_wal_replay_lsn() >= '{db1.sql('select pg_current_wal_lsn()')}'"
-    wait_for(f"{survivor} to replay all rows", lambda: survivor.sql(replayed) == "t")
-
-    log.info("db1 and %s are lost, and %s boots without a quorum: its agent does not wait for etcd", other, survivor)
-    for host in hosts:
-        host.crash()
-    survivor.power()
-    assert survivor.run("systemctl is-active pgctl-agent") == "active"
-    assert survivor.run("systemctl show -P NRestarts pgctl-etcd") == "0"
-    survivor.run("pgctl reset-votes --dry-run && pgctl reset-votes --yes")
-    survivor.assert_serves(but="db1 is unreachable.*")
-    survivor.run("cd /var/lib/pgctl/etcd/member.before-reset-* && test -s snap/db && ls wal/*.wal")
-    assert survivor.sql("select pg_is_in_recovery()") == "f"
-    survivor.sql("insert into rows values (0)", "shop")
-    application.check_rows()
-
-    log.info("they come back after all, one after the other, and join again")
-    db1.power()
-    # This is db1's file if it was lost before it had heard of the survivor.
-    db1.run(f"""sed -i '/^  hosts:/s/:.*/: ["{db1.endpoint(2379)}", "{other.endpoint(2379)}"]/' /etc/pgctl/pgctl.yaml""")
-    db1.join(survivor.new_token())
-    other.power()
-    other.join(survivor.new_token())
-    survivor.await_healthy()
-    application.check_rows()

@@ -5,7 +5,7 @@ Each site has three hosts, and a round trip between the sites takes 30 ms. With 
 
 import pytest
 
-from tests.hosts.test_rehearsal import rehearse
+from tests.hosts.manual import rehearse
 
 pytestmark = pytest.mark.only_ipv4("the manual's addresses are those of IPv4")
 

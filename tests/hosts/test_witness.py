@@ -1,7 +1,6 @@
 """Two servers and a witness go through the faults of every host, and through the loss of two."""
 
-from tests.hosts.test_faults import fail_each_host
-from tests.hosts.test_quorum import lose_two_hosts
+from tests.hosts.losses import fail_each_host, lose_two_hosts
 
 
 def test_any_one_host_may_fail(hosts):

@@ -22,6 +22,7 @@ from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import merge
+from tests.properties.documents import JSON
 
 READERS: dict[str, Callable[[str], object]] = {
     "leader": cluster_documents.read_leader,
@@ -37,58 +38,6 @@ READERS: dict[str, Callable[[str], object]] = {
     "member": lambda text: cluster_documents.read_member("a", text),
 }
 
-FIELDS = (
-    "leader",
-    "member",
-    "scheduled_at",
-    "sync_standby",
-    "quorum",
-    "optime",
-    "slots",
-    "retain_slots",
-    "conn_url",
-    "tags",
-    "conn_kwargs",
-    "host",
-    "port",
-    "state",
-    "role",
-    "timeline",
-    "xlog_location",
-    "pending_restart",
-    "schedule",
-    "pause",
-    "pending_restart_reason",
-    "scheduled_restart",
-    "timeout",
-    "nofailover",
-    "failover_priority",
-    "replicatefrom",
-    "ttl",
-    "loop_wait",
-    "synchronous_mode",
-    "standby_cluster",
-    "postgresql",
-    "parameters",
-    "ignore_slots",
-    "api_url",
-)
-SCALARS = st.one_of(
-    st.none(),
-    st.booleans(),
-    st.integers(),
-    st.floats(),
-    st.text(max_size=12),
-    st.sampled_from(["2026-01-01T00:00:00+00:00", "0001-01-01T00:00:00+23:59", "0/5000060", "postgres://[", "on", "5min"]),
-)
-JSON = st.recursive(
-    SCALARS,
-    lambda inner: st.one_of(
-        st.lists(inner, max_size=5),
-        st.dictionaries(st.one_of(st.sampled_from(FIELDS), st.text(max_size=5)), inner, max_size=8),
-    ),
-    max_leaves=20,
-)
 NAMES = st.from_regex(r"[a-z][a-z0-9_.-]{0,10}", fullmatch=True)
 LSNS = st.integers(0, 2**64 - 1).map(Lsn)
 TEXTS = st.text(min_size=1, max_size=20)

@@ -29,7 +29,7 @@ from pgctl.primitives import units
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.rest import certificates
-from tests.properties.test_property_codec import JSON
+from tests.properties.documents import JSON
 from tests.unit.agent.all_handlers import HANDLERS
 
 ODD_TEXTS = st.text(st.characters(codec=None), max_size=30)

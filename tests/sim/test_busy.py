@@ -5,20 +5,15 @@ from itertools import pairwise
 
 import pytest
 
-from tests.sim import swarm
 from tests.sim.checkers import Result
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act
 from tests.sim.history import run
-from tests.sim.modes import BACKLOG, BATCH, DYING, Mode
+from tests.sim.modes import BACKLOG, DYING, Mode
+from tests.sim.plans import DIRTY, busy_plan
 from tests.sim.record import WritesBegan
 from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
-DIRTY = Act(5, BATCH, LEADER, 70, number=15.0)
-
-
-def busy_plan(*acts, **settings):
-    return replace(swarm.AS_SET_UP, acts=acts, probes=False, **settings)
 
 
 def played(*acts, **settings):

@@ -11,24 +11,38 @@ from tests.sim import checkers
 from tests.sim.checkers import Result
 from tests.sim.checks import liveness, slots, standby
 from tests.sim.checks.invariant import Invariant
+from tests.sim.example_records import (
+    A_ENDS,
+    A_LEADS,
+    AB,
+    AT_THE_END,
+    B_OPENS,
+    B_TAKES,
+    BA,
+    BY_ONE_EVENT,
+    FAILOVER,
+    OF_SYNCHRONY,
+    OF_SYNCHRONY_AT_THE_END,
+    TOLD,
+    broken,
+    ended,
+    in_mode,
+    record,
+    results,
+)
 from tests.sim.modes import Mode
 from tests.sim.record import (
     ActBegan,
-    DataRemoved,
-    DivergedFollowed,
     End,
     Event,
     FailsafeSet,
     FinalServer,
     GuardsReleased,
     HandedOver,
-    HeldTwice,
     JobStarted,
-    KeyReleased,
     KeySet,
     LastCopyRemoved,
     LeaseEndedEarly,
-    LeaseOverrun,
     NamesSet,
     PointOfNoReturn,
     Record,
@@ -39,49 +53,12 @@ from tests.sim.record import (
 )
 from tests.sim.record_agents import HostLost
 
-A_LEADS = (KeySet(0.5, "a", "primary"), WritesBegan(1, "a", "made", ()))
-A_ENDS = (WritesEnded(5, "a", "crashed"), KeySet(5.5, None))
-B_TAKES, B_OPENS = KeySet(5.6, "b", "standby"), WritesBegan(6, "b", "promoted", (1,), 2)
-FAILOVER = (*A_LEADS, *A_ENDS, B_TAKES, B_OPENS)
 POWER_CUT = (
     ActBegan(4, "power cut", "b", 5),
     HostLost(5, "a"),
     WritesEnded(5, "a", "lost"),
     WritesBegan(25, "a", "started", ()),
 )
-TOLD = Journal((journal.Event("t", "failover", "b", "a", "b", 2),), journal.Reported("b", 2), True)
-AB, BA = SyncState("a", ("b",), 0), SyncState("b", ("a",), 0)
-
-
-def record(*events: Event, log: tuple[int, ...] = (1, 2), holder: str = "b", phase: str = "standby") -> Record:
-    """a wrote record 1 at 2 s and 2 at 4 s; at the end b accepts writes and has `log`, a follows."""
-    a = FinalServer("a", phase, True, False, log, (("b", len(log)),))
-    b = FinalServer("b", "primary", False, True, log, (("a", len(log)),))
-    written = TOLD if holder == "b" else Journal((), journal.Reported(holder), True)
-    end = End(99, holder, (a, b), sync=BA, journal=written)
-    return Record(sorted(events, key=lambda event: event.at), [(2, 1, "a"), (4, 2, "a")], frozenset({"c"}), end)
-
-
-def in_mode(mode: Mode, *events: Event) -> Record:
-    return replace(record(*events), mode=mode)
-
-
-def ended(**changes: object) -> Record:
-    """A failover in order whose end is otherwise, or whose server a is."""
-    found = record(*FAILOVER)
-    assert found.end is not None
-    a, b = found.end.servers
-    mine = {name: value for name, value in changes.items() if hasattr(a, name)}
-    rest = {name: value for name, value in changes.items() if name not in mine}
-    return replace(found, end=replace(found.end, servers=(replace(a, **mine), b), **rest))
-
-
-def results(found: Record) -> dict[str, Result]:
-    return {finding.invariant: finding.result for finding in checkers.check(found)}
-
-
-def broken(found: Record) -> set[str]:
-    return {invariant for invariant, result in results(found).items() if not result.passes}
 
 
 @pytest.mark.parametrize("how", ["stopped", "fence"])
@@ -136,39 +113,10 @@ def test_a_synchronous_failover_in_order_breaks_nothing(mode: Mode) -> None:
     assert broken(in_mode(mode, *FAILOVER, *before, *after)) == set()
 
 
-BY_ONE_EVENT = [
-    ("only the key's holder is promoted", PointOfNoReturn(5.9, "b", 3.0, None)),
-    ("promoted only within the lease", PointOfNoReturn(5.9, "b", 0.0, "b")),
-    ("leader key never overwritten", KeySet(7, "a", "standby")),
-    ("lease never believed too long", LeaseOverrun(4, "a", 9)),
-    ("key never held beside a believer", HeldTwice(5.7, "b", "a", 9)),
-    ("nofailover standby never leads", KeySet(5.55, "c", "standby")),
-    ("key released only when not writable", KeyReleased(3, "a", "primary", paused=False)),
-    ("key released only after its callbacks know", KeyReleased(3, "a", "down", paused=False, told="primary")),
-    ("switchover leaves nothing behind", HandedOver(5.2, "a", 2, 2, (1, 1))),
-    ("final position can be reached", HandedOver(5.2, "a", 3, 2, (2, 1))),
-    ("data removed only by rule or order", DataRemoved(7, "a", "follow.90", leads=False)),
-    ("data removed only by rule or order", DataRemoved(7, "a", "follow.50", leads=True)),
-    ("no diverged timeline followed", DivergedFollowed(7, "a", "b")),
-    ("paused: only ordered jobs", JobStarted(7, "a", "StartStandby", "down.70", True)),
-]
-
-
 @pytest.mark.parametrize(("invariant", "event"), BY_ONE_EVENT)
 def test_one_event_breaks_one_invariant(invariant: str, event: Event) -> None:
     assert invariant in broken(record(*FAILOVER, event))
     assert broken(record(*FAILOVER, event)) - {invariant} <= {"leader key never overwritten"}
-
-
-AT_THE_END = [
-    ("one system identifier", ended(identifier="7")),
-    ("requests come to an end", ended(request_open=True)),
-    ("one leader in the end", ended(holder="a")),
-    ("all standbys stream in the end", ended(phase="down")),
-    ("all standbys stream in the end", ended(streams=False)),
-    ("all standbys stream in the end", ended(timeline=0)),
-    ("healthy again in time", ended(settled=91)),
-]
 
 
 @pytest.mark.parametrize(("invariant", "found"), AT_THE_END)
@@ -176,35 +124,11 @@ def test_what_is_wrong_at_the_end_is_found(invariant: str, found: Record) -> Non
     assert broken(found) - {"journal tells each event once"} == {invariant}
 
 
-OF_SYNCHRONY = [
-    (
-        "only a synchronous standby promoted",
-        Mode.SYNCHRONOUS,
-        [KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)))],
-    ),
-    ("standbys in /sync confirm commits", Mode.SYNCHRONOUS, [SyncSet(2, AB), SyncSet(5.8, BA)]),
-    ("/sync names the primary first", Mode.STRICT, [WritesBegan(6, "b", "promoted", (1,), 2, AB)]),
-    (
-        "voters and names overlap",
-        Mode.QUORUM,
-        [NamesSet(2, "a", "ANY 1 (b,c)"), SyncSet(3, SyncState("a", ("b", "c"), 0))],
-    ),
-    ("strict mode never confirms alone", Mode.STRICT, [NamesSet(2, "a", "")]),
-]
-
-
 @pytest.mark.parametrize(("invariant", "mode", "events"), OF_SYNCHRONY)
 def test_synchrony(invariant: str, mode: Mode, events: list[Event]) -> None:
     assert invariant in broken(in_mode(mode, *FAILOVER, *events))
     named = KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)), named="b")
     assert "only a synchronous standby promoted" not in broken(in_mode(mode, *FAILOVER, named))
-
-
-OF_SYNCHRONY_AT_THE_END = [
-    ("no commit waits in the end", {"waiting": 9}),
-    ("/sync is full in the end", {"sync": SyncState("b")}),
-    ("/sync is full in the end", {"sync": SyncState()}),
-]
 
 
 @pytest.mark.parametrize(("invariant", "change"), OF_SYNCHRONY_AT_THE_END)

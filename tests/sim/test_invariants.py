@@ -9,11 +9,12 @@ from pgctl.model import events as journal
 from pgctl.model.events import Journal, Refused
 from pgctl.model.history import History
 from pgctl.model.server import Phase
-from tests.sim import test_checkers as checked
-from tests.sim import test_checkers_agents as agents
+from tests.sim import example_agent_records as agents
+from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
 from tests.sim.checks.journal import EPOCH
+from tests.sim.example_records import A_LEADS, FAILOVER, ended, in_mode, record, results
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
     ActBegan,
@@ -41,7 +42,6 @@ from tests.sim.record_agents import (
     WaitingDelayed,
 )
 from tests.sim.record_statements import CHECK, STATUS, MemberTruth, Place, Questioned, Row, Said, Truth
-from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, results
 
 
 def also(found: Record, *events: Event) -> Record:

@@ -26,7 +26,7 @@ from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation
-from tests.sim.test_simulator import RARE, STRANDED
+from tests.sim.plans import RARE, STRANDED
 
 
 def frozen_leader(seed: int) -> Plan:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from bench.growth import Size, command, cycle
 from pgctl.model.server import Phase
+from tests.unit.sized_cluster import Size, command, cycle
 
 
 def calls(run: Callable[[], object]) -> int:

@@ -1,14 +1,11 @@
 """Requests that change something: the contract's refusals in its order and words, and what reaches the queue."""
 
-import json
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 import pytest
 
-from pgctl.agent.api import routes
-from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
@@ -19,36 +16,15 @@ from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.operations import Forget, Reinitialize, Restart
 from tests.unit.agent import snapshots
-from tests.unit.agent.all_handlers import HANDLERS
-from tests.unit.agent.snapshots import NOW, STANDBY_CLUSTER, WALL, cluster, primary, snapshot, standby
+from tests.unit.agent.api_requests import BEFORE, LATER, LEADER, REPLICA, order, refusal, send
+from tests.unit.agent.snapshots import NOW, STANDBY_CLUSTER, cluster, primary, snapshot, standby
 
-REPLICA = snapshot(standby(), cluster())
-LEADER = snapshot(primary(), cluster("a"), leads=True)
 PAUSED = snapshot(standby(), cluster(settings=Settings(pause=True)))
 LEADERLESS = snapshot(standby(), cluster(None))
 BUSY = snapshot(ServerState(Phase.EMPTY), cluster(), job=Clone())
 BLIND = snapshot(standby(), earlier=cluster())
 
-LATER, BEFORE = "2026-01-01T12:00:00+00:00", "2025-12-31T23:59:59+00:00"
 UNCLEAR = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
-
-
-def send(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> Reply | AcceptedCommand | Ping:
-    """`body` None: none; bytes as they are; else as JSON."""
-    raw = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    return routes.answer(replace(routes.parse_request(method, path, HANDLERS), body=raw), found, Instant(NOW), WALL)
-
-
-def refusal(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> tuple[int, str]:
-    reply = send(method, path, body, found)
-    assert isinstance(reply, Reply)
-    return reply.status, reply.body
-
-
-def order(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> AcceptedCommand:
-    accepted = send(method, path, body, found)
-    assert isinstance(accepted, AcceptedCommand), accepted
-    return accepted
 
 
 NEEDS_BODY = [

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.agent import snapshots
-from tests.unit.agent.test_api_server import Site, reply, status, timed  # noqa: F401 - a fixture
+from tests.unit.agent.api_server import Site, reply, status, timed  # noqa: F401 - a fixture
 
 
 def check(state: str, query: str = "wait=20s") -> bytes:

@@ -19,7 +19,7 @@ import sys
 from pgctl.config.sections import Credentials
 from dataclasses import replace
 from tests.unit.agent import snapshots
-from tests.unit.agent.test_api_server import LOCAL, Site
+from tests.unit.agent.api_server import LOCAL, Site
 
 site = Site(replace(LOCAL, administrator=Credentials("admin", "secret") if "locked" in sys.argv else Credentials()))
 settings = {"postgresql": {"parameters": {f"a.b{number}": "x" * 60 for number in range(11500)}}}

@@ -10,8 +10,8 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError
 from tests.unit.agent import site
+from tests.unit.agent.api_server import Site
 from tests.unit.agent.fakes import FakeClock
-from tests.unit.agent.test_api_server import Site
 
 NAMES = tuple(f"db{number}" for number in range(300))
 

@@ -2,7 +2,6 @@
 
 import threading
 from collections.abc import Iterator
-from dataclasses import fields
 from typing import Any
 
 import pytest
@@ -22,7 +21,6 @@ from pgctl.ha.types.effects import (
     ReadUpstreamHistory,
     ReclaimLease,
     ReleaseLease,
-    RenewLease,
     Request,
     SetSlots,
     StartJob,
@@ -35,24 +33,20 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Promote, Restart, StartPrimary, Stop
 from pgctl.ha.types.view import Lease
 from pgctl.model.cluster import Cluster, Revision, Status
-from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
-from pgctl.model.history import History, TimelineClaim
+from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import ControlData, Postmaster
-from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
+from pgctl.model.member import Member
+from pgctl.model.server import ControlData
+from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
 from pgctl.model.settings import Settings
-from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.model.upgrade import UpgradePlan
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome
+from tests.unit.agent.driver_requests import ME, requests, sample
 from tests.unit.agent.fakes import PATIENCE, FakeAgent
-
-ME = MemberName("a")
 
 
 def leader_revision(agent: FakeAgent) -> Revision:
@@ -65,36 +59,6 @@ def agent() -> Iterator[FakeAgent]:
     agent = FakeAgent()
     yield agent
     assert agent.jobs.wait(PATIENCE)
-
-
-def requests() -> list[type[Request[Any]]]:
-    named = vars(effects).values()
-    found = [value for value in named if isinstance(value, type) and issubclass(value, Request)]
-    return [each for each in found if each not in (Request, RenewLease)]
-
-
-SAMPLES: dict[str, Any] = {
-    "permission": None,
-    "members": (), "optional": frozenset(), "silent": frozenset(), "current": True, "grace": 0.0,
-    "upstream": Upstream("b", "192.0.2.1", 5432),
-    "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,
-    "value": "", "document": {}, "request": FailoverRequest(), "reason": "", "member": Member(ME), "conf": ServerConfig(),
-    "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
-    "sync": SyncState(), "arm": True, "writable": False, "ping": Ping("a", "", ""), "deadline": Instant(0),
-    "journal": Journal(), "claim": TimelineClaim(2, "a"),
-    "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None, "postmaster": Postmaster(99, 1.0),
-}  # fmt: skip
-
-
-def sample(request_type: type[Request[Any]]) -> Request[Any]:
-    given = {field.name: SAMPLES[field.name] for field in fields(request_type)}
-    if request_type is effects.WriteFailsafe:
-        given["members"] = {}
-    if request_type is effects.KeepLogicalSlots:
-        given["plan"] = LogicalPlan()
-    if request_type is effects.WriteUpgrade:
-        given["plan"] = UpgradePlan(17)
-    return request_type(**given)
 
 
 @pytest.mark.parametrize("request_type", requests(), ids=lambda each: each.__name__)

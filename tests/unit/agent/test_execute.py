@@ -1,134 +1,33 @@
 """Orders: what is written at once, what is answered later, and restarts on a schedule."""
 
 import json
-from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
 from pgctl.agent.commands import results, scheduled_restart
-from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.commands.scheduled_restart import Dropped, Turn
-from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.agent.workers.jobs import Jobs
-from pgctl.config.sections import CtlSection
-from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
-from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
+from pgctl.ha.types.jobs import Clone, Rebuild, Restart
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, JobState, MemberConfig, ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import MemberConfig, ReinitRequest, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, Tags
-from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, Postmaster, ServerState, Slot
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.primitives.errors import ConfigError, ServerError
-from pgctl.primitives.units import Instant, Seconds, version_number
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant, version_number
 from pgctl.rest import operations
-from pgctl.rest.client import MemberClient
-from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
-from tests.unit.agent import all_handlers
+from tests.inproc import CallOutcome, Fault
+from tests.unit.agent.command_client import ME, STARTED, CommandClient, decided, done, planned, view
 from tests.unit.agent.fakes import FakeClock
-
-STARTED = "2026-01-01 00:00:00.000000+00:00"
-ME, OTHER = MemberName("a"), MemberName("b")
-
-
-def view(**changes: object) -> View:
-    clock = FakeClock()
-    server = ServerState(Phase.PRIMARY, Postmaster(7, 1.0, STARTED), version=150004)
-    blank = View(clock.now(), clock.wall(), MemberConfig(ME, "", "", ""), server, Cluster("prod"))
-    return replace(blank, **changes)
-
-
-def decided(reason: str = "") -> Decision:
-    return Decision("lead.90", "all is well", reason, (), Memory(), Instant(0))
-
-
-class AllReachable(MemberClient):
-    """Every member answers at once, as a standby."""
-
-    def status(self, members, *, budget: Seconds, optional: frozenset[str] = frozenset()) -> tuple[PeerStatus, ...]:
-        return tuple(PeerStatus(member.name, True) for member in members)
-
-
-class CommandClient:
-    def __init__(self) -> None:
-        self.clock = FakeClock()
-        self.shared_store = SharedStore(self.clock)
-        self.reloads = 0
-        self.left: tuple[str, ...] = ()
-        self.fault: ConfigError | None = None
-        self.replies: list[Reply] = []
-        self.other = InprocStore(self.shared_store, "b", self.clock)
-        store = ClusterStore(InprocStore(self.shared_store, "a", self.clock), "prod")
-        self.long_commands: list[Command] = []
-        self.executor = CommandExecutor(
-            SimpleNamespace(store=store, client=AllReachable(CtlSection()), clock=self.clock, name="a"),
-            Jobs(SimpleNamespace(clock=self.clock)),
-            self.reload,
-            self.rejected,
-            self.begin_long,
-            all_handlers.HANDLERS,
-        )
-
-    def rejected(self, section: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
-        """A server that knows one parameter, and cannot be asked about another."""
-        if "no_program" in section.get("parameters", {}):
-            raise ServerError("could not execute postgres")
-        names = [name for parameters in section.values() for name in parameters if name != "work_mem"]
-        return tuple(RejectedParameter(name, "1", "unknown") for name in names)
-
-    def begin_long(self, _handler, command: Command) -> Reply | None:
-        """Takes one, and is busy with it."""
-        self.long_commands.append(command)
-        return None if len(self.long_commands) == 1 else Reply(503, "too many are under way")
-
-    def reload(self) -> tuple[str, ...]:
-        self.reloads += 1
-        if self.fault:
-            raise self.fault
-        return self.left
-
-    def write(self, key: str, value: str) -> None:
-        self.other.put(key, value, budget=Seconds(1))
-
-    def order(
-        self,
-        method: str,
-        path: str,
-        body: Mapping[str, object] | None = None,
-        seen: View | None = None,
-        limit: float = 20.0,
-        query: Mapping[str, str] | None = None,
-        may_name_programs: bool = True,
-    ) -> Reply | None:
-        """The answer given at once; None when it is to come."""
-        before = len(self.replies)
-        now = self.clock.now()
-        handler, request = all_handlers.read(method, path, body)
-        order = Command(
-            handler.operation, request, self.replies.append, Instant(now + limit), "", may_name_programs, query or {}
-        )
-        self.executor.execute(order, seen or view())
-        return self.replies[-1] if len(self.replies) > before else None
-
-    def restart_asked(self) -> int:
-        """The number of the restart that the next cycle is told of; 0: none."""
-        asked = self.executor.current_request
-        return asked.id if isinstance(asked, RestartRequest) else 0
-
-    def finish_cycle(self, seen: View, job: JobState | None = None, reason: str = "") -> Reply | None:
-        before = len(self.replies)
-        self.executor.answer_pending(seen, decided(reason), job)
-        return self.replies[-1] if len(self.replies) > before else None
 
 
 @pytest.fixture
@@ -450,12 +349,6 @@ def test_who_is_not_forgotten(client: CommandClient) -> None:
 # --- restart and reinitialize -----------------------------------------------------------------------------------------
 
 
-def done(
-    job: Restart | Rebuild | Clone | Stop, *, ended: bool = True, ok: bool = True, message: str = "", started: float = 1001.0
-) -> JobState:
-    return JobState(job, Instant(started), ended, ok, message)
-
-
 def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(client: CommandClient) -> None:
     assert client.order("POST", "/restart", {"timeout": 60.0}) is None
     assert client.finish_cycle(view()) is None
@@ -519,11 +412,6 @@ def test_a_reinitialize_is_answered_by_its_own_job_and_not_by_the_one_that_it_ca
 
 
 # --- the schedule -----------------------------------------------------------------------------------------------------
-
-
-def planned(**changes: object) -> ScheduledRestart:
-    at = datetime.fromtimestamp(FakeClock().wall(), UTC).isoformat()
-    return ScheduledRestart(at, STARTED)._replace(**changes)
 
 
 FAILURE = FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")

@@ -2,20 +2,13 @@
 
 import os
 import threading
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Iterator
 
 import pytest
 
 from pgctl.agent.commands import results
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.agent.wiring import FEATURES
-from pgctl.agent.workers.job_kinds.steps import Steps
-from pgctl.agent.workers.job_kinds.table import TABLE
-from pgctl.agent.workers.jobs import Jobs
-from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import (
     Bootstrap,
     Clone,
@@ -29,7 +22,6 @@ from pgctl.ha.types.jobs import (
     StartStandby,
     Stop,
 )
-from pgctl.ha.types.view import JobState
 from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
@@ -40,39 +32,14 @@ from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
-from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Seconds
 from tests.permissions import FOR_PRESENT_DATA
-from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
+from tests.unit.agent.fakes import PATIENCE, FakeServer, eventually, no_thread
+from tests.unit.agent.job_runner import FUNCTIONS, JobRunner
 
-FUNCTIONS = {**TABLE, **FEATURES.jobs}
 SOURCE = Upstream("a", "192.0.2.1", 5432)
 PRIMARY = ServerConfig(standby=False)
 SHARED = StillEnding("could not start the server", detail="pre-existing shared memory block (key 1, ID 2) is still in use")
-
-
-@dataclass
-class JobRunner:
-    server: FakeServer = field(default_factory=FakeServer)
-    clock: FakeClock = field(default_factory=FakeClock)
-    wakeup: Wakeup = field(default_factory=Wakeup)
-    may_write: Callable[[], bool] = lambda: True
-
-    def jobs(self) -> Jobs:
-        poolers = PoolerWorker(self.server)
-        return Jobs(
-            Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set),
-            FUNCTIONS,
-            pool=Pool(spare=0),
-        )
-
-    def outcome(self, job: Job) -> JobState:
-        jobs = self.jobs()
-        assert jobs.start(job) is None
-        assert jobs.wait(PATIENCE)
-        found = jobs.latest()
-        assert found is not None and found.ended
-        return found
 
 
 @pytest.fixture

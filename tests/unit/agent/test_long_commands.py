@@ -1,46 +1,17 @@
 """Commands that take long: each kind in turn, in threads of their own."""
 
-import queue
 import threading
-from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.agent.workers.long_commands import LongCommands
-from pgctl.model.settings import Settings
+from pgctl.agent.shared.command_queue import Reply
 from pgctl.primitives.errors import Failure, RequestRefused, ServerError
 from pgctl.primitives.net import Response
-from pgctl.primitives.units import Instant
 from pgctl.rest.client import failure_in
-from tests.unit.agent import all_handlers
-from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, shared_services
+from tests.unit.agent.command_client import Asked
+from tests.unit.agent.fakes import PATIENCE, no_thread
 
 PATH = "/stop"
-
-
-class Asked:
-    """Commands and their replies, in the order in which these came."""
-
-    def __init__(self, work=None, **services):
-        """Without `work` the real handlers answer."""
-        self.work = work
-        self.clock = FakeClock()
-        published = SimpleNamespace(last_view=SimpleNamespace(settings=Settings()))
-        self.services = shared_services(clock=self.clock, published_state=published, **services)
-        self.commands = LongCommands(self.services)
-        self.replies: queue.Queue[Reply] = queue.Queue()
-
-    def begin(self, path, body=None, method="POST", within=1e9):
-        deadline = Instant(self.clock.now() + within)
-        handler, request = all_handlers.read(method, path, body)
-        handler = replace(handler, beside_loop=self.work or handler.beside_loop)
-        return self.commands.begin(handler, Command(handler.operation, request, self.replies.put, deadline))
-
-    def reply(self, path, body=None, method="POST"):
-        assert self.begin(path, body, method) is None
-        return self.replies.get(timeout=PATIENCE)
 
 
 def raises(error):

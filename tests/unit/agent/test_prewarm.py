@@ -12,8 +12,8 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult
 from pgctl.rest.operations import Prewarm
+from tests.unit.agent.api_requests import order, refusal
 from tests.unit.agent.snapshots import cluster
-from tests.unit.agent.test_api_commands import order, refusal
 
 REGION = Region(1663, 5, 100, 0, 0, 0, 1)
 

@@ -9,7 +9,7 @@ from pgctl.agent.commands.scheduled_restart import Dropped
 from pgctl.model import restarts
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, PendingParameter, Stage, State
-from tests.unit.agent.test_execute import planned, view
+from tests.unit.agent.command_client import planned, view
 
 WAITING, CLAIMED, RESTARTING, FAILED = Stage
 

@@ -15,8 +15,8 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
+from tests.unit.agent.driver_requests import requests, sample
 from tests.unit.agent.fakes import PATIENCE, FakeAgent, FakeClock, FakeServer, LoopingAgent
-from tests.unit.agent.test_driver import requests, sample
 
 
 class Stuck:

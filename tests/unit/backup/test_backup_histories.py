@@ -9,7 +9,7 @@ from pgctl.model import timeline as timelines
 from pgctl.model.backup import RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import PgctlError
-from tests.unit.backup.test_backup_repository import FAILOVER, RECOVERY, WAL, asking, at
+from tests.unit.backup.repositories import FAILOVER, RECOVERY, WAL, asking, at
 
 PROD = Record(1, 1, 1, 1, "pair", "p", "prod")
 DR = Record(2, 2, 3, 2, "pair", "d", "prod-dr")

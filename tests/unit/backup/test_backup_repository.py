@@ -1,8 +1,6 @@
 """The repository's options, pgBackRest's errors, and what a lost cluster is restored from."""
 
-import json
 import subprocess
-from datetime import UTC, datetime
 from pathlib import PurePath
 
 import pytest
@@ -12,7 +10,7 @@ from pgctl.backup.cli import bootstrap
 from pgctl.backup.repository import Repository
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import PgctlError, UsageError
-from tests.unit.backup.fake_archive import FakeArchive
+from tests.unit.backup.repositories import FAILOVER, RECOVERY, WAL, asking, at
 
 BUCKET = Repository("s3://b/p", "open sesame", {"repo1-s3-key-secret": "hush", "process-max": "7"}, "PEM", "salt")
 
@@ -116,42 +114,6 @@ def test_errors_are_explained_without_their_headers(said, meant):
     assert meant in error.message and "authorization" not in str(error)
 
 
-SIZE = 1 << 24
-
-
-def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None, records=()):
-    """`segments` are (timeline, number), each archived at number * 100 + 50; a backup is (number, timeline).
-
-    A record is archived at its number * 250.
-    """
-    rows = [
-        {
-            "label": f"{number}F",
-            "type": "full",
-            "database": {"id": 1},
-            "archive": {"stop": f"{timeline:08X}{number:016X}"},
-            "lsn": {"start": f"0/{number * SIZE + 40:X}", "stop": f"0/{number * SIZE + 99:X}"},
-            "timestamp": {"start": number * 100, "stop": number * 100 + 1},
-        }
-        for number, timeline in backups
-    ]
-    info = {"name": name, "db": [{"id": 1, "system-id": 7, "version": "15"}], "backup": rows, "repo": [{"status": status}]}
-    wal = {f"{line:08X}{number:016X}": number * 100 + 50 for line, number in segments}
-    wal |= {f"{line:08X}.history": at for line, at, _ in histories}
-    texts = {f"{line:08X}.history": text for line, _, text in histories}
-
-    def ask(words, _seconds):
-        if "repo-get" in words:
-            return texts[words[-1].rpartition("/")[2]].splitlines()
-        return (
-            [json.dumps([info])]
-            if "info" in words
-            else FakeArchive(wal, {each.name: each.number * 250 for each in records})(words, _seconds)
-        )
-
-    return ask
-
-
 def test_status_0_does_not_hide_a_wrong_passphrase_or_another_clusters_stanza():
     message = "[FormatError] unable to load info file 'a' or 'b':\nFormatError: key/value found outside of section: \x1b"
     with pytest.raises(contents.WrongPassphrase):
@@ -160,15 +122,6 @@ def test_status_0_does_not_hide_a_wrong_passphrase_or_another_clusters_stanza():
         contents.read_archives(lambda *_: f'[{{"status":"{message}\x85"}}]'.splitlines())
     with pytest.raises(PgctlError, match="another cluster"):
         contents.read_archives(asking([], name="other"))
-
-
-def at(seconds):
-    return datetime.fromtimestamp(seconds, UTC)
-
-
-FAILOVER = (2, 450, "1\t0/4000100\tno recovery target specified")
-RECOVERY = (4, 700, "1\t0/3000100\tbefore 1970-01-01 00:05:00+00")
-WAL = [(1, 2), (1, 3), (2, 4), (2, 5), (2, 6), (4, 3), (4, 4)]
 
 
 def test_a_time_is_reached_on_the_timeline_that_served_then():

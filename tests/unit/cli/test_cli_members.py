@@ -1,37 +1,21 @@
 """restart, reload, reinit, forget, pause, resume, flush, remove: what is ordered of whom, and how that ends."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import pytest
 from click.testing import CliRunner
 
 from pgctl.cli.program import cli
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, Answer, FakeCluster, Reply, delayed
+from tests.unit.cli.agent_replies import DONE, hand_over, record_order
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed
 
 REASON = {"work_mem": {"old_value": "4MB", "new_value": "8MB"}}
-DONE = (200, "restarted successfully")
 
 
 def answer_all(cluster: FakeCluster, method: str, path: str, answer: tuple[int, object]) -> None:
     for name in ("a", "b", "c"):
         cluster.agent(name).answers[method, path] = answer
-
-
-def record_order(cluster: FakeCluster) -> list[str]:
-    """Has all agents restart, and write their names into the list that is returned."""
-    order: list[str] = []
-
-    def restarts(name: str) -> Answer:
-        def answer(_: Mapping[str, object]) -> Reply:
-            order.append(name)
-            return DONE
-
-        return answer
-
-    for name in ("a", "b", "c"):
-        cluster.agent(name).answers["POST", "/restart"] = restarts(name)
-    return order
 
 
 # --- restart ----------------------------------------------------------------------------------------------------------
@@ -301,21 +285,6 @@ def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) 
     assert "12 MB of 24 MB" in result.stdout
     assert result.stdout.endswith("b is reinitialized and streams.\n")
     assert agent.changes()[1:] == [("POST", "/reinitialize", {"force": True, "keep_data": True})]
-
-
-def hand_over(cluster: FakeCluster, refused_s: object = 0.4) -> Callable[[Mapping[str, object]], Reply]:
-    """The leader's answer to /switchover: b leads, and a comes back as its standby."""
-
-    def answer(_: Mapping[str, object]) -> Reply:
-        cluster.put("leader", "b")
-        cluster.member("b", "primary", 4)
-        for name in ("a", "c"):
-            cluster.member(name, timeline=4)
-        event = {"at": "2030-01-05T00:00:00+00:00", "what": "switchover", "member": "b", "refused_s": refused_s}
-        cluster.put("events", {"seen": {"leader": "b"}, "events": [event]})
-        return 200, "done"
-
-    return answer
 
 
 def test_the_leader_lock_moves_before_the_leader_s_server_restarts(prod: FakeCluster) -> None:

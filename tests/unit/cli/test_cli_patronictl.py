@@ -13,8 +13,8 @@ from pgctl.cli.commands.inspect.query import QueryResult
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.patronictl import ANSWERS, PatronictlContext
 from pgctl.cli.program import cli
+from tests.unit.cli.agent_replies import switch_over
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.test_cli_switchover import switch_over
 
 ROOT = Path(__file__).parents[3]
 

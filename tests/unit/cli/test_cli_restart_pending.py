@@ -7,9 +7,9 @@ import pytest
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.model.values.etcd_status import EtcdStatus
+from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET
 from tests.unit.cli.recorded import silent
-from tests.unit.cli.test_cli_members import DONE, hand_over, record_order
 
 HUGE = {"huge_pages": {"old_value": "try", "new_value": "on"}}
 FAILED = {"failed_start": {"parameters": {"huge_pages": {"old_value": "", "new_value": "on"}}, "reason": "no memory"}}

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.unit.cli.test_cli_switchover import switch_over
+from tests.unit.cli.agent_replies import switch_over
 
 LATER = "2099-01-01T03:00+00:00"
 

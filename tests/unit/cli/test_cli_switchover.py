@@ -3,40 +3,13 @@
 import json
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import pytest
 
 from pgctl.model import election
+from tests.unit.cli.agent_replies import promote, switch_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed, interrupt
-
-
-def promote(cluster: FakeCluster, new: str, old: str | None = "a") -> None:
-    """What agents write, from the old leader's stop to its return."""
-    if old:
-        cluster.member(old, state="stopping", replication_state=None)
-        time.sleep(0.15)
-        cluster.store.delete("leader", budget=BUDGET)
-        cluster.member(old, state="stopped", replication_state=None)
-        time.sleep(0.15)
-    cluster.put("leader", new)
-    time.sleep(0.15)
-    cluster.member(new, "primary", 4)
-    cluster.put("failover", {})
-    time.sleep(0.15)
-    for name in {"a", "b", "c"} - {new}:
-        cluster.member(name, timeline=4)
-
-
-def switch_over(cluster: FakeCluster, new: str, reply: Reply = (200, "done")) -> Callable[[Mapping[str, object]], Reply]:
-    """An agent's answer to /switchover, given when all is over."""
-
-    def answer(body: Mapping[str, object]) -> Reply:
-        cluster.put("failover", {"leader": body.get("leader"), "member": body.get("candidate")})
-        promote(cluster, new)
-        return reply
-
-    return answer
 
 
 def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeCluster) -> None:

@@ -11,7 +11,7 @@ from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import APPLIED, AskMembers, ReadClock, ReadCluster, ReadLeaseDeadline, ReadServer, Unreadable
 from pgctl.ha.types.view import Lease, View
 from pgctl.model.settings import Settings
-from tests.unit.ha.test_sync_next_step import READ, seen
+from tests.unit.ha.sync_views import READ, seen
 
 NEARLY_OUT = """
 host a

@@ -1,7 +1,6 @@
 """The write downtime in an event is exact, or a range that contains the truth."""
 
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from pgctl.ha import update_memory
 from pgctl.ha.reporting import own_events
@@ -16,7 +15,7 @@ from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.member import Member
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.serving import Cause, FailedProbe, ProbeResult
-from tests.unit.ha.test_event_history import AT, view, written
+from tests.unit.ha.journals import AT, commit, view, written
 
 
 class Agent:
@@ -40,10 +39,6 @@ class Agent:
         self.sees(end, phase, job=running)
         self.sees(end + noticed, phase, job=replace(running, ended=True, ok=True, ended_at=end))
         return self.memory.of(OwnEvents).recent_events[-1].refused
-
-
-def commit(at):
-    return datetime.fromtimestamp(AT + at, UTC).isoformat(" ")
 
 
 def test_a_stream_from_a_lost_host_is_no_sign_of_a_commit():

@@ -13,91 +13,23 @@ from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteConfig, WriteJournal
-from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
+from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import JobState, MemberConfig, RestartRequest, View
+from pgctl.ha.types.view import JobState, RestartRequest
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events, settings_events
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.cluster import Cluster, Revision, Status
 from pgctl.model.events import Event, Journal, LostWal, Refused, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, Postmaster, ServerState, WalSender
+from pgctl.model.server import Phase, ServerState, WalSender
 from pgctl.model.server_config import ServerConfig
-from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import Step, UpgradePlan
-from pgctl.primitives.units import Instant, Wall
-
-AT = Wall(1_700_000_000.0)
-LED = Journal(
-    (Event("2023-11-14T22:00:00.000+00:00", "bootstrap", "a", timeline=1),),
-    Reported("a", 1, members={"a": "", "b": ""}),
-    True,
-)
-
-
-def view(
-    *,
-    me: str = "b",
-    timeline: int = 2,
-    known: Journal = LED,
-    now: float = 100.0,
-    memory: Memory | None = None,
-    members: tuple[Member, ...] | None = None,
-    config: Mapping[str, object] | None = None,
-    pause: bool = False,
-    request: FailoverRequest | None = None,
-    history: History = History(),
-) -> View:
-    there = members if members is not None else tuple(Member(MemberName(name)) for name in "ab")
-    cluster = Cluster(
-        "c",
-        Leader(MemberName(me), Revision(1), True),
-        there,
-        settings=Settings(pause=pause),
-        config=config,
-        journal=known,
-        failover_request=request,
-        history=history,
-    )
-    host = MemberConfig(MemberName(me), "", "", "4.1.0")
-    server = ServerState(Phase.PRIMARY, postmaster=Postmaster(1, 1.0), timeline=timeline, lsn=Lsn(1))
-    return View(Instant(now), Wall(AT + now), host, server, cluster, memory=memory or Memory())
-
-
-def written(seen: View) -> Journal:
-    effects, _ = event_history.update(seen, seen.memory)
-    assert len(effects) == 1
-    return effects[0].journal
-
-
-def news(seen: View) -> list[Event]:
-    assert seen.cluster is not None
-    return [event for event in written(seen).events if event not in seen.cluster.journal.events]
-
-
-def after(seen: View, known: Journal) -> View:
-    assert seen.cluster is not None
-    return replace(seen, cluster=seen.cluster._replace(journal=known))
-
-
-def begun(seen: View, rule: str, effects: tuple, why: str) -> Memory:
-    return seen.memory.put(own_events.begin(seen, rule, effects, why))
-
-
-def did(
-    before: View, job: Job, took: float, *, ok: bool = True, rule: str = "race.85", cut_off: float | None = None
-) -> Memory:
-    """The memory after a job that began in `before` and took so long."""
-    memory = begun(before, rule, (StartJob(job),), "because")
-    state = JobState(
-        job, before.now, True, ok, "" if ok else "it broke", cut_off=None if cut_off is None else Instant(cut_off)
-    )
-    later = replace(before, now=Instant(before.now + took), wall=Wall(before.wall + took), memory=memory, job=state)
-    return update_memory.update(later)
+from pgctl.primitives.units import Instant
+from tests.unit.ha.journals import AT, LED, after, begun, did, news, view, written
 
 
 def test_a_failover_says_from_whom_by_which_rule_and_how_long_writes_were_refused_at_least_and_at_most() -> None:

@@ -1,46 +1,30 @@
 """What members say of holdups: in their key, in their status, and beside their data. The decisions are scenarios."""
 
-import json
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from pgctl.agent.api import status as api_status
-from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha import emptied_dcs, update_memory
 from pgctl.ha.actions import reconcile
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
 from pgctl.ha.sync import slow
-from pgctl.ha.types.view import View
 from pgctl.model import picture as pictures
 from pgctl.model.documents import member as member_document
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import KeptNames
 from pgctl.postgresql.config import dcs_copies
-from pgctl.rest import schema
 from pgctl.verdict import availability
-from tests.scenarios import reader
+from tests.unit.ha.holdup_views import answer, seen
 
 LEADER = (
     "host a; sync on published a,b; member b lsn 0/10; leader a leased; lease 27; server primary lsn 0/60; "
     "walsender b lsn 0/10 sync; names '\"b\"'"
 )
 PROMOTION = History((HistoryLine(1, Lsn(0x1000000), "", leader="b"),), True)
-
-
-def seen(*lines: str) -> View:
-    view = reader.read([line for part in lines for line in part.split("; ")])
-    return replace(view, memory=update_memory.update(view))
-
-
-def answer(view: View, promise: Promise | None = None) -> PeerStatus:
-    body = api_status.status(AgentSnapshot("test", view, promise=promise), view.now)
-    return schema.read_status(view.me, json.dumps(body))
 
 
 def test_a_probe_between_cycles_notices_a_standby_that_commits_wait_for() -> None:

@@ -19,8 +19,7 @@ from pgctl.model.member import Member
 from pgctl.model.server import Phase, ReplacedData, ServerState, WalEnd
 from pgctl.model.sync import SyncState
 from pgctl.model.values.setting_types import SyncMode
-from tests.unit.ha.test_downtime import commit
-from tests.unit.ha.test_event_history import view
+from tests.unit.ha.journals import commit, view
 
 SETTINGS = settings.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
 

@@ -14,17 +14,8 @@ from pgctl.ha.types.view import View
 from pgctl.model.cluster import Revision
 from pgctl.model.server import Phase, ServerState
 from tests.scenarios import reader
+from tests.unit.ha.sync_views import READ, SEEN, seen
 
-SEEN = """
-host a
-sync on published a,b
-member b lsn 0/5000060
-leader a leased
-server primary lsn 0/5000060
-names '"b"'
-walsender b lsn 0/5000060 sync
-lease 27
-"""
 TAKES_OVER = """
 host b
 sync quorum published b,a,c votes 1
@@ -33,7 +24,6 @@ server standby lsn 0/5000060
 names 'ANY 1 ("a","c")'
 lease 27
 """
-READ = Revision(7)
 
 
 def run(
@@ -61,12 +51,6 @@ def run(
             said = steps.send(reply)
         except StopIteration as end:
             return asked, end.value.decision.memory
-
-
-def seen(revision: Revision, text: str = SEEN) -> View:
-    view = reader.read(text.strip().split("\n"))
-    assert view.cluster is not None
-    return replace(view, cluster=view.cluster._replace(revisions={**view.cluster.revisions, "sync": revision}))
 
 
 def test_what_was_written_over_is_written_once_more() -> None:

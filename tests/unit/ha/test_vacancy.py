@@ -14,7 +14,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant
-from tests.unit.ha.test_event_history import view
+from tests.unit.ha.journals import view
 
 A = MemberName("a")
 LED = Cluster(

@@ -1,40 +1,30 @@
 """Each objection that a cluster and a request alone decide, alone and together."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 
 from pgctl.model import failover_checks
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Tags
+from pgctl.model.member import Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
-
-NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
-LATER = NOW + timedelta(hours=1)
+from tests.unit.model.clusters import LATER, LEADERLESS, NOW, THREE, member
 
 
 def answered(reachable=True, **fields):
     return PeerStatus("b", reachable, **{"lsn": Lsn(10_000_000), **fields})
 
 
-def member(name: str, *, nofailover: bool = False) -> Member:
-    return Member(MemberName(name), api_url=f"http://{name}:8008/patroni", tags=Tags(nofailover=nofailover))
-
-
-THREE = Cluster(
-    "prod", Leader(MemberName("a"), Revision(1)), (member("a"), member("b"), member("c")), status=Status(Lsn(10_000_000))
-)
 PAUSED = THREE._replace(settings=Settings(pause=True))
 SYNC = THREE._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
 QUORUM = THREE._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b",)))
 NOSYNC = SYNC._replace(members=(member("a"), member("b"), member("c")._replace(tags=Tags(nosync=True))))
 ALONE = THREE._replace(members=(member("a"),))
-LEADERLESS = THREE._replace(leader=None)
 
 
 def texts(cluster: Cluster, failover_request: FailoverRequest, failover: bool | None = None) -> list[tuple[int, str]]:

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.model import failover_checks, request_conflicts
 from pgctl.model.failover_request import FailoverRequest
-from tests.unit.model.test_model_failover_checks import LATER, LEADERLESS, NOW, THREE
+from tests.unit.model.clusters import LATER, LEADERLESS, NOW, THREE
 
 TO_B = FailoverRequest("a", "b")
 TO_C = FailoverRequest("a", "c")

@@ -16,7 +16,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.trials import FailedTrial, Trial
 from pgctl.model.values.proxy import Proxy
 from pgctl.pair import readiness
-from tests.unit.pair.test_pair_verdict import OWN, PAIR, PARTNER
+from tests.unit.pair.reports import OWN, PAIR, PARTNER
 from tests.unit.verdict import readings
 
 LIBRARY = FailedTrial(Trial.LIBRARY, "$libdir/pg_trgm", "there is no file")

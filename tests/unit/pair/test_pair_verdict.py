@@ -8,18 +8,16 @@ import pytest
 from pgctl.model import partner
 from pgctl.model.backup import BackupState, RepositoryState
 from pgctl.model.member import Role
-from pgctl.model.partner import Lag, Link, Report
+from pgctl.model.partner import Lag, Link
 from pgctl.model.settings import Settings, read
-from pgctl.model.values.pair import Address, Pair, Step, Term
+from pgctl.model.values.pair import Address, Step, Term
 from pgctl.pair import readiness, verdict
 from pgctl.verdict import heartbeat, judge
 from pgctl.verdict.judge import Level
 from tests.unit.agent import site
+from tests.unit.pair.reports import OWN, PAIR, PARTNER
 from tests.unit.verdict import readings
 
-PAIR = Pair("id", "prod-dr", first=True, members={"dr1": Address()})
-OWN = Report("id", "prod", "a", members={"a": Address()}, accepts_writes=True, cleared_ago=0.0, lag=Lag())
-PARTNER = Report("id", "prod-dr", "dr1", members={"dr1": Address()}, running=1, streams=True)
 LINK = Link(OWN, PARTNER)
 BROKEN = LINK._replace(silent_for=20.0, failure="connection refused")
 

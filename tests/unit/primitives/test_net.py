@@ -1,15 +1,12 @@
 """net: what a caller learns when the other side refuses, is silent, drips, breaks off or answers."""
 
-import contextlib
 import os
-import re
 import select
 import socket
 import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -19,57 +16,12 @@ from pgctl.primitives.errors import ConfigError, NoReply, NotSent
 from pgctl.primitives.net import Http, Tls, basic, is_own_address, json_body, responds
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually
-
-Handler = Callable[[socket.socket], None]
-
-
-@contextlib.contextmanager
-def listening(handler: Handler) -> Iterator[str]:
-    """A server on a free port that gives each connection to `handler`; yields host:port."""
-    with socket.create_server(("127.0.0.1", 0)) as server:
-
-        def serve() -> None:
-            while True:
-                try:
-                    connection, _ = server.accept()
-                except OSError:
-                    return
-                with connection, contextlib.suppress(OSError):
-                    handler(connection)
-
-        thread = threading.Thread(target=serve, daemon=True)
-        thread.start()
-        yield f"127.0.0.1:{server.getsockname()[1]}"
-        server.shutdown(socket.SHUT_RDWR)
-        thread.join(PATIENCE)
-
-
-def read_request(connection: socket.socket) -> bytes:
-    """A whole request, whose body may come in a packet of its own; empty if the client has left."""
-    found = b""
-    while piece := connection.recv(65536):
-        found += piece
-        head, end, body = found.partition(b"\r\n\r\n")
-        length = re.search(rb"(?i)content-length: (\d+)", head)
-        if end and len(body) >= (int(length[1]) if length else 0):
-            break
-    return found
-
-
-def answering(text: bytes) -> Handler:
-    def handler(connection: socket.socket) -> None:
-        read_request(connection)
-        connection.sendall(text)
-
-    return handler
+from tests.unit.primitives.servers import OK, Handler, answering, listening, read_request
 
 
 def refused() -> str:
     with socket.create_server(("127.0.0.1", 0)) as server:
         return f"127.0.0.1:{server.getsockname()[1]}"
-
-
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 def dripping(begin: bytes, drop: bytes, end: bytes) -> Handler:

@@ -10,7 +10,7 @@ from pgctl.primitives.net import Http
 from pgctl.primitives.units import Seconds
 from tests.fake_dns import Dns
 from tests.unit.agent.fakes import PATIENCE, eventually
-from tests.unit.primitives.test_net import OK, answering, listening
+from tests.unit.primitives.servers import OK, answering, listening
 
 
 def test_new_connections_are_made_while_dns_is_silent_and_the_log_says_so(fake_dns: Dns, caplog) -> None:

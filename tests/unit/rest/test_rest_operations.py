@@ -16,7 +16,7 @@ from pgctl.rest.operation import DryRun
 from pgctl.setup import operations as setup
 from pgctl.upgrade import operations as upgrade
 from tests.unit.agent import all_handlers
-from tests.unit.agent.test_api_commands import send
+from tests.unit.agent.api_requests import send
 
 NAMED = {name: each for module in (core, backup, pair, setup, upgrade) for name, each in vars(module).items()}
 NAMED |= {f"ROTATE {step}": each for step, each in setup.ROTATE.items()}

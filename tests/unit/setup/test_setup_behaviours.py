@@ -13,7 +13,7 @@ from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.programs import HAPROXY, KEEPALIVED, PGBOUNCER
 from pgctl.setup.proxy.standing import Standing
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.setup.test_setup_proxy import SITE, THREE
+from tests.unit.setup.examples import SITE, THREE
 
 PENDING = dict.fromkeys(("pooler_reset", "pooler_refusal", "read_port_lag_check", "read_port_affinity"), "pending")
 

@@ -10,7 +10,7 @@ from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import ConnectionAttempt
 from pgctl.setup import defaults, plan
 from pgctl.setup.facts import LOGS, Adoptee
-from tests.unit.setup.test_setup_plan import HOST, MAIN, MEMBER, text
+from tests.unit.setup.examples import HOST, MAIN, MEMBER, text
 
 GB = 1024**3
 OUTSIDE = "198.51.100.7"

@@ -10,7 +10,7 @@ import pytest
 
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.setup import etcd_program, obstacles
-from tests.unit.setup.test_setup_admission import FirstHost
+from tests.unit.setup.first_host import FirstHost
 
 
 class Etcd:

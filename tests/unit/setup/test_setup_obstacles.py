@@ -10,7 +10,7 @@ from pgctl.model.values.proxy import Proxy
 from pgctl.setup import obstacles, survey
 from pgctl.setup.facts import CONFINED, LOGS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
 from pgctl.setup.firewall import Firewall
-from tests.unit.setup.test_setup_plan import DATA, HOST, LAYOUT, MAIN, NEEDS
+from tests.unit.setup.examples import DATA, HOST, LAYOUT, MAIN, NEEDS
 
 WITH_SERVER = Directory(DATA, exists=True, is_empty=False, has_server=True, identifier="7000000000000000001")
 OF_UNIT = Server("/var/lib/pgsql/15/data", 5432, "/usr/pgsql-15/bin", "postgresql-15.service", starts=True)

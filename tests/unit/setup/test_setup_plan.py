@@ -6,30 +6,19 @@ import pytest
 import yaml
 
 from pgctl.config import check, dcs_url
-from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Adoptee, Directory, Host, Needs, debian_server
+from pgctl.setup.facts import Adoptee, Directory
 from pgctl.setup.steps import Command, File, Keep
+from tests.unit.setup.examples import HOST, LAYOUT, MAIN, MEMBER, NEEDS, text
 
-LAYOUT = Layout()
-DATA = "/var/lib/postgresql/data"
-MEMBER = Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/lib/postgresql/15/bin")
 WAIT = steps.Call("wait", lambda: None)
-HOST = Host("db1", ("192.0.2.1",), {MEMBER.bin_dir: 15}, etcd_version="3.4.23", etcd_space=1024**3, data=Directory(DATA))
-NEEDS = Needs(MEMBER.address, DATA, 5432, MEMBER.bin_dir, is_first=True)
-MAIN = debian_server("15/main", 5432, "/var/lib/postgresql/15/main")._replace(starts=True, runs=True)
 EMPTY = MAIN._replace(used=False)
 IN_MAIN = Directory(MAIN.data_dir, exists=True, is_empty=False, has_server=True)
 
 
 def prepare(needs=NEEDS, **facts):
     return tuple(plan.prepare(HOST._replace(**facts), needs, LAYOUT))
-
-
-def text(member=MEMBER):
-    return configuration.agent_file(member, LAYOUT, lambda: "secret")
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1", "2001:db8::1"])

@@ -12,14 +12,12 @@ from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.units import Wall
-from pgctl.setup import ca, defaults, host
+from pgctl.setup import ca, host
 from pgctl.setup.proxy import access, programs, services
-from pgctl.setup.proxy.programs import Site
 from pgctl.setup.steps import File
 from tests.balancer import HAPROXY, needs_haproxy
+from tests.unit.setup.examples import SITE, THREE
 
-THREE = Proxy({"db1": "192.0.2.1", "db2": "192.0.2.2", "db3": "192.0.2.3"}, "192.0.2.50", pooler=True)
-SITE = Site("db2", "192.0.2.2/24", "eth0", True, 5432, ("postgres", 'se"cret'), defaults.rules())
 EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 

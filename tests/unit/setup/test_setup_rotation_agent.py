@@ -11,7 +11,7 @@ from pgctl.config.reader import Reader
 from pgctl.primitives.errors import RequestRefused
 from pgctl.setup import host, yaml_edit
 from tests.unit.agent import all_handlers
-from tests.unit.setup.test_setup_admission import FirstHost
+from tests.unit.setup.first_host import FirstHost
 
 NEW = {"role postgres": "a", "role replicator": "b", "api pgctl": "c", "api reader": "d"}
 

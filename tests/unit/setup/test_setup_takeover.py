@@ -25,8 +25,8 @@ from pgctl.setup.proxy.takeover import CheckResults, Server, Takeover
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.contract.services import free_ports
 from tests.unit.agent import snapshots
+from tests.unit.agent.api_server import Site as Agent
 from tests.unit.agent.fakes import FakeClock
-from tests.unit.agent.test_api_server import Site as Agent
 from tests.unit.cli.fake_cluster import FakeAgent
 
 STALL = 1.5

@@ -15,7 +15,7 @@ from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
-from tests.unit.ha.test_event_history import after, begun, did, news, view, written
+from tests.unit.ha.journals import after, begun, did, news, view, written
 
 
 def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:

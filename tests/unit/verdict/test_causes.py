@@ -12,19 +12,10 @@ from pgctl.model.values.proxy import Proxy
 from pgctl.verdict import alerts, judge
 from pgctl.verdict.judge import Level
 from tests.unit.agent import site
+from tests.unit.verdict.causes import REFUSED, THEN, findings, ids
 from tests.unit.verdict.readings import NOW, healthy, read
 
-THEN = NOW.timestamp()
 SINCE = f"since {NOW:%H:%M:%S} UTC"
-REFUSED = {"subject": "server", "message": "FATAL: no sender", "hint": "Raise it.", "first": THEN, "last": THEN, "times": 31}
-
-
-def findings(cluster=None, **own):
-    return judge.judge(read(cluster or healthy(), own=own)).needs_person
-
-
-def ids(listed):
-    return [f"{each.check} {each.member}".strip() for each in listed]
 
 
 def test_a_standby_that_does_not_stream_is_shown_with_the_servers_message():

@@ -9,8 +9,8 @@ from pgctl.model.documents import member_report
 from pgctl.model.events import Event
 from pgctl.verdict import judge, reboot
 from tests.unit.agent import site
+from tests.unit.verdict.causes import REFUSED, THEN, findings, ids
 from tests.unit.verdict.readings import JOURNAL, NOW, healthy, read
-from tests.unit.verdict.test_causes import REFUSED, THEN, findings, ids
 
 
 def failed(subject, work, ago=0, **more):

@@ -15,7 +15,7 @@ from pgctl.model.documents import member_report
 from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings, StandbyCluster
-from tests.unit.agent.test_execute import ME, STARTED, CommandClient, done, view
+from tests.unit.agent.command_client import ME, STARTED, CommandClient, done, view
 
 
 @pytest.fixture

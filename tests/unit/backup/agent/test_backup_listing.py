@@ -7,9 +7,9 @@ from pgctl.backup.agent import listing
 from pgctl.backup.rules.catalog import Backup, BackupList, write_backups
 from pgctl.model.lsn import Lsn
 from pgctl.model.timeline import Switch, TimelineHistory
+from tests.unit.agent.command_client import Asked
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
 from tests.unit.agent.snapshots import cluster, primary, snapshot, standby
-from tests.unit.agent.test_long_commands import Asked
 
 BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 42, "77"),))
 

@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from pgctl.backup.operations import Target
-from tests.unit.agent.test_api_commands import BEFORE, LATER, LEADER, order, refusal
+from tests.unit.agent.api_requests import BEFORE, LATER, LEADER, order, refusal
 
 
 def test_a_moment_to_go_back_to_is_past_and_has_a_zone() -> None:

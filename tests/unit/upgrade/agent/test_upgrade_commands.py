@@ -19,8 +19,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.rules.jobs import HandOverUpgrade
-from tests.unit.agent.test_execute import CommandClient, view
-from tests.unit.agent.test_long_commands import Asked
+from tests.unit.agent.command_client import Asked, CommandClient, view
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from pgctl.upgrade import operations
 from pgctl.upgrade.agent import jobs, on_server
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
+from tests.unit.agent.command_client import Asked
 from tests.unit.agent.fakes import FakeServer
-from tests.unit.agent.test_jobs import JobRunner
-from tests.unit.agent.test_long_commands import Asked
+from tests.unit.agent.job_runner import JobRunner
 
 REPORT = HostReport(
     "/pg/17/bin", 170005, ("/pg/17/bin",), 7, True, {"hstore": "1.8"}, (RejectedParameter("x", "", "unknown"),), "",

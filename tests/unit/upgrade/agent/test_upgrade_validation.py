@@ -2,8 +2,8 @@
 
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.upgrade.operations import CheckHost, Upgrade
+from tests.unit.agent.api_requests import LEADER, order, refusal
 from tests.unit.agent.snapshots import cluster, primary, snapshot
-from tests.unit.agent.test_api_commands import LEADER, order, refusal
 
 
 def test_an_upgrade_is_ordered_by_its_version_alone() -> None:

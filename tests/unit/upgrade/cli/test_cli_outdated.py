@@ -18,7 +18,7 @@ from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.upgrade.cli.test_cli_upgrade import installed, restarts
+from tests.unit.upgrade.cli.installations import installed, restarts
 
 
 def reports(cluster: FakeCluster, name: str, **own: object) -> None:

@@ -22,6 +22,7 @@ from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
 from pgctl.upgrade.objects import Way
 from pgctl.upgrade.operations import Upgrade
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
+from tests.unit.upgrade.cli.installations import ASKED, installed, restarts
 
 GB = 1024**3
 HOST = HostReport("/pg/17/bin", 170005, ("/pg/17/bin",), 9 * GB, True, {"hstore": "1.8"}, pg_upgrade="", fixed="")
@@ -255,32 +256,6 @@ def test_a_full_disk_is_in_both_ways_and_many_names_are_counted() -> None:
 
 
 # --- minor versions ---------------------------------------------------------------------------------------------------
-
-ASKED, RESTARTED = ("POST", "/upgrade-check"), ("POST", "/restart")
-
-
-def installed(cluster: FakeCluster, *waiting: str, cured: bool = True) -> None:
-    """Each host has another program than its server runs, if it is among `waiting`; a restart changes that if `cured`."""
-    old = set(waiting)
-    for name in ("a", "b", "c"):
-
-        def report(_: object, name: str = name) -> tuple[int, object]:
-            host = HostReport("/pg/15/bin", 150015, ("/pg/15/bin",), restart_changes=name in old)
-            return 200, write_host_report(host)
-
-        def restart(_: object, name: str = name) -> tuple[int, object]:
-            if cured:
-                old.discard(name)
-            return 200, "restarted successfully"
-
-        agent = cluster.agent(name)
-        agent.answers |= {ASKED: report, RESTARTED: restart}
-        status, body = agent.answers["GET", "/patroni"]
-        agent.answers["GET", "/patroni"] = (status, {**body, "replication_state": "streaming"})
-
-
-def restarts(cluster: FakeCluster) -> list[str]:
-    return [name for name, agent in cluster.agents.items() if RESTARTED in {(verb, path) for verb, path, _ in agent.asked}]
 
 
 def test_only_servers_that_run_an_old_program_restart(prod: FakeCluster) -> None:

@@ -7,7 +7,7 @@ from pgctl.setup.cli import proxy_members
 from pgctl.setup.proxy.standing import Standing
 from pgctl.upgrade.cli import proxies
 from tests.contract.services import free_ports
-from tests.unit.upgrade.cli.test_cli_upgrade import RESTARTED, installed
+from tests.unit.upgrade.cli.installations import RESTARTED, installed
 
 PROXY = {"hosts": {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3"}}
 CONSENT = {"read_port_affinity": True}

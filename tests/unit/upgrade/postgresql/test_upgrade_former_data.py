@@ -4,10 +4,10 @@ import os
 
 from pgctl.postgresql.operations import set_aside
 from pgctl.upgrade.postgresql import place
-from tests.unit.postgresql import test_postgresql_set_aside
-from tests.unit.postgresql.test_postgresql_set_aside import NOW
+from tests.unit.postgresql import data_directory
+from tests.unit.postgresql.data_directory import NOW
 
-data = test_postgresql_set_aside.data
+data = data_directory.data
 
 
 def test_a_former_version_is_removed_with_all_that_came_along(data):

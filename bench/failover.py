@@ -1,6 +1,7 @@
 """Loss of the primary's host (agent, fence and server at one blow) under load: how long until another one writes."""
 
-from bench import lab, report
+from bench import lab
+from tests import report
 
 
 def main() -> None:

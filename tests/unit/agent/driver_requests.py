@@ -1,0 +1,52 @@
+"""An example of each request that the driver carries out."""
+
+from dataclasses import fields
+from typing import Any
+
+from pgctl.ha.types import effects
+from pgctl.ha.types.effects import RenewLease, Request
+from pgctl.ha.types.jobs import Stop
+from pgctl.model.cluster import Revision, Status
+from pgctl.model.events import Journal
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.failsafe import Ping
+from pgctl.model.history import History, TimelineClaim
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member, MemberName
+from pgctl.model.server import Postmaster
+from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
+from pgctl.model.sync import SyncState
+from pgctl.model.upgrade import UpgradePlan
+from pgctl.primitives.units import Instant
+
+ME = MemberName("a")
+
+
+def requests() -> list[type[Request[Any]]]:
+    named = vars(effects).values()
+    found = [value for value in named if isinstance(value, type) and issubclass(value, Request)]
+    return [each for each in found if each not in (Request, RenewLease)]
+
+
+SAMPLES: dict[str, Any] = {
+    "permission": None,
+    "members": (), "optional": frozenset(), "silent": frozenset(), "current": True, "grace": 0.0,
+    "upstream": Upstream("b", "192.0.2.1", 5432),
+    "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,
+    "value": "", "document": {}, "request": FailoverRequest(), "reason": "", "member": Member(ME), "conf": ServerConfig(),
+    "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
+    "sync": SyncState(), "arm": True, "writable": False, "ping": Ping("a", "", ""), "deadline": Instant(0),
+    "journal": Journal(), "claim": TimelineClaim(2, "a"),
+    "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None, "postmaster": Postmaster(99, 1.0),
+}  # fmt: skip
+
+
+def sample(request_type: type[Request[Any]]) -> Request[Any]:
+    given = {field.name: SAMPLES[field.name] for field in fields(request_type)}
+    if request_type is effects.WriteFailsafe:
+        given["members"] = {}
+    if request_type is effects.KeepLogicalSlots:
+        given["plan"] = LogicalPlan()
+    if request_type is effects.WriteUpgrade:
+        given["plan"] = UpgradePlan(17)
+    return request_type(**given)
