@@ -1,4 +1,4 @@
-# Everything a newcomer needs. Each target makes what it lacks; scripts/env.sh tells how, and why root is a special case.
+# Everything a newcomer needs. Each target makes what it lacks; scripts/develop/env.sh tells how, and why root is a special case.
 
 # The interpreter to build the virtual environment with; by default the first that will do.
 export PYTHON
@@ -37,7 +37,7 @@ RULES =
 # make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: the files of tests/hosts, such as slow-clone
 PARTS =
 
-# make dist: TARGETS="el9-amd64 ubuntu24.04-arm64"; by default each system of scripts/systems.txt, for both processors
+# make dist: TARGETS="el9-amd64 ubuntu24.04-arm64"; by default each system of scripts/package/systems.txt, for both processors
 TARGETS =
 
 .PHONY: help demo demo-stop test check release-check docs docs-site simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
@@ -83,13 +83,13 @@ check: venv
 	@$(PYTEST) -n auto -m "not pg and not browser" tests/checks tests/unit $(PYTEST_ARGS)
 
 release-check:
-	@scripts/release-check.sh $(PARTS)
+	@scripts/package/release-check.sh $(PARTS)
 
 docs: venv
 	@$(PYTEST) tests/docs --rewrite
 
 docs-site:
-	@scripts/site.sh
+	@scripts/develop/site.sh
 
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)
@@ -110,26 +110,26 @@ fuzz: venv
 	@PGCTL_EXAMPLES=$(EXAMPLES) .venv/bin/python -m pytest -q -n 0 --timeout 0 tests/properties/test_property_parsers.py tests/properties/test_property_codec.py $(PYTEST_ARGS)
 
 bench:
-	@$(if $(PEER),$(NEED_CC) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
-	@$(if $(PEER)$(BENCH_ARGS),,if [ "$$(id -u)" = 0 ]; then IP=4 scripts/hosts-test.sh cost downtime; else echo 'idle and lost hosts were not measured: that needs root'; fi)
+	@$(if $(PEER),$(NEED_CC) && PGCTL_PATRONI=$$(scripts/develop/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
+	@$(if $(PEER)$(BENCH_ARGS),,if [ "$$(id -u)" = 0 ]; then IP=4 scripts/hosts/hosts-test.sh cost downtime; else echo 'idle and lost hosts were not measured: that needs root'; fi)
 
 services:
-	@scripts/packages.sh $(SERVICES)
+	@scripts/develop/packages.sh $(SERVICES)
 
 deb:
 	@scripts/deb.sh
 
 dist:
-	@scripts/dist.sh $(TARGETS)
+	@scripts/package/dist.sh $(TARGETS)
 
 deb-test:
-	@scripts/deb-test.sh
+	@scripts/hosts/deb-test.sh
 
 hosts-test:
-	@scripts/hosts-test.sh $(PARTS)
+	@scripts/hosts/hosts-test.sh $(PARTS)
 
 venv:
-	@scripts/env.sh >/dev/null
+	@scripts/develop/env.sh >/dev/null
 
 clean:
-	@scripts/clean.sh
+	@scripts/develop/clean.sh

@@ -5,7 +5,7 @@ site_dir: build/site
 strict: true
 exclude_docs: pgctl.1
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
-hooks: [scripts/site_hooks.py]
+hooks: [scripts/develop/site_hooks.py]
 extra_css: [images/site.css]
 
 theme:

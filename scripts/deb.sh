@@ -1,4 +1,4 @@
 #!/bin/sh
 # deb.sh: makes the package for this machine's release of Debian or Ubuntu in dist, and prints its path.
 # hosts-deb.sh calls this script of any commit.
-cd "$(dirname "$0")/.." && exec scripts/build-packages.sh dist
+cd "$(dirname "$0")/.." && exec scripts/package/build-packages.sh dist

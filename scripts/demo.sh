@@ -13,7 +13,7 @@ case " $* " in
 *" etcd3 "* | *"=etcd3 "* | *" etcd "* | *"=etcd "*) need_etcd ;;
 *" consul "* | *"=consul "*) need_consul ;;
 esac
-found=$(scripts/env.sh)
+found=$(scripts/develop/env.sh)
 eval "$found"
 case " $* " in
 *" stop "* | *" status "*) ;;

@@ -31,7 +31,7 @@ else
 fi
 
 if [ -n "${PGCTL_TARGET:-}" ]; then
-    "$source/scripts/build-packages.sh" "$source/dist" "$PGCTL_TARGET" >&2
+    "$(find "$source/scripts" -name build-packages.sh)" "$source/dist" "$PGCTL_TARGET" >&2 # its folder depends on COMMIT
 elif [ "$suite" = "$own" ]; then
     "$source/scripts/deb.sh" >&2
 else

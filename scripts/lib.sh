@@ -1,4 +1,4 @@
-# Sourced by the scripts beside it, from the top of the checkout: what they share.
+# Sourced by the other scripts, from the top of the checkout: what they share.
 # POSIX sh, and nothing that a fresh Debian has not.
 
 say() { printf '%s\n' "$*" >&2; }
@@ -102,7 +102,7 @@ debian_archive() {
         grep -E '/debian/?$' | head -n 1
 }
 
-package_targets() { awk '/^[a-z]/ { print $1 "-amd64", $1 "-arm64" }' scripts/systems.txt | xargs; }
+package_targets() { awk '/^[a-z]/ { print $1 "-amd64", $1 "-arm64" }' scripts/package/systems.txt | xargs; }
 
 debian_suite() { # NUMBER
     case $1 in
@@ -224,15 +224,15 @@ need_later_postgresql() (
     echo "$prefix/bin"
 )
 
-need_consul() { command -v consul >/dev/null || scripts/unpack.sh bullseye consul usr/bin/consul >/dev/null; }
+need_consul() { command -v consul >/dev/null || scripts/develop/unpack.sh bullseye consul usr/bin/consul >/dev/null; }
 
 # A newer one beside it, for the tests of the stores: the oldest and the newest that can be had.
-need_newer_etcd() { PATH=$PATH:$(cache_directory) command -v etcd-3.5 || scripts/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5; }
+need_newer_etcd() { PATH=$PATH:$(cache_directory) command -v etcd-3.5 || scripts/develop/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5; }
 
 # For the tests of alerts and dashboard. Not installed, but unpacked: the package starts a server.
 need_prometheus() {
     for program in promtool prometheus; do
-        command -v $program || scripts/unpack.sh bookworm prometheus usr/bin/$program || return
+        command -v $program || scripts/develop/unpack.sh bookworm prometheus usr/bin/$program || return
     done
 }
 

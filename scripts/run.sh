@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 need_postgresql
-found=$(scripts/env.sh)
+found=$(scripts/develop/env.sh)
 eval "$found"
 export PGCTL_RUN_AS PATH="$PGCTL_VENV/bin:$PATH:/usr/sbin:$(cache_directory):$(cache_directory)/patroni/bin" PGCTL_PG_VERSIONS="$(postgresql_versions)"
 switch=$(switch_to "$PGCTL_RUN_AS")

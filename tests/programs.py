@@ -1,7 +1,7 @@
 """Hides optional programs from the tests of `make test`, so that what passes here also passes on a bare machine.
 
 Such a test gets a PATH with the programs of a minimal Debian, PostgreSQL, the virtual environment, and what it declares by
-the marker `needs`. This does not hide a program that is named by its full path; scripts/bare-test.sh finds those.
+the marker `needs`. This does not hide a program that is named by its full path; scripts/hosts/bare-test.sh finds those.
 """
 
 import os

@@ -105,7 +105,7 @@ def test_a_copy_without_git_goes_by_its_files(tmp_path: Path) -> None:
     ("target", "reason"), [("ubuntu22.04-amd64", "too old"), ("el8-amd64", "el10-arm64"), ("el9", "no target")]
 )
 def test_a_wrong_target_is_refused_before_anything_is_built(tmp_path: Path, target: str, reason: str) -> None:
-    command = [ROOT / "scripts/build-packages.sh", tmp_path / "out", "el9-amd64", target]
+    command = [ROOT / "scripts/package/build-packages.sh", tmp_path / "out", "el9-amd64", target]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 1 and reason in done.stderr and not list(tmp_path.iterdir())
 

@@ -27,12 +27,12 @@ from tests.contract.certificates import NEW
 from tests.contract.services import Etcd, etcd_program, free_ports, wait_for
 from tests.signals import send
 
-HINT = "needs kube-apiserver: scripts/kube-apiserver.sh installs it (or set PGCTL_KUBE_APISERVER)"
+HINT = "needs kube-apiserver: scripts/develop/kube-apiserver.sh installs it (or set PGCTL_KUBE_APISERVER)"
 LABELS = {"application": "pgctl"}
 
 
 def find() -> str:
-    """The program: PGCTL_KUBE_APISERVER, the one of scripts/kube-apiserver.sh, or PATH; empty when there is none."""
+    """The program: PGCTL_KUBE_APISERVER, that of scripts/develop/kube-apiserver.sh, or PATH; empty when there is none."""
     named = os.environ.get("PGCTL_KUBE_APISERVER", "")
     if os.access(named, os.X_OK):
         return named

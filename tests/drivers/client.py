@@ -1,6 +1,6 @@
 """client.py DRIVER CONFIGURATION: a client with one of Python's drivers. `session.py` describes what it reads and prints.
 
-It runs in the virtual environment of scripts/drivers.sh.
+It runs in the virtual environment of scripts/develop/drivers.sh.
 """
 
 # ruff: noqa: T201 - its answers are what it prints

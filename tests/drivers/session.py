@@ -37,7 +37,7 @@ AS_ADVISED = ("env", "AS_ADVISED=1")
 
 
 def installed() -> Path | None:
-    """Returns the directory of scripts/drivers.sh. scripts/run.sh puts the cache into PATH."""
+    """Returns the directory of scripts/develop/drivers.sh. scripts/run.sh puts the cache into PATH."""
     places = (Path(each, "drivers") for each in (*os.environ["PATH"].split(os.pathsep), "/var/cache/pgctl"))
     return next((place for place in places if os.path.exists(place / "python/installed") and shutil.which("php")), None)
 

@@ -30,7 +30,7 @@ from tests.e2e.cluster import Cluster
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.store("sqlite"),
-    pytest.mark.skipif(not session.installed(), reason="needs the drivers: scripts/drivers.sh"),
+    pytest.mark.skipif(not session.installed(), reason="needs the drivers: scripts/develop/drivers.sh"),
 ]
 
 

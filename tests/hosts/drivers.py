@@ -18,7 +18,7 @@ class Drivers:
         self._hosts = hosts
         self._place = place
         self._processes = {}
-        self._share = Path(script("scripts/drivers.sh all"), "debian/usr/share")
+        self._share = Path(script("scripts/develop/drivers.sh all"), "debian/usr/share")
 
     def string(self, driver):
         dsn = f"pgctl dsn --database shop --username shop --sslrootcert {self._place}/ca.crt --for {driver}"

@@ -21,7 +21,7 @@ ONE_HOST = ("node", "asyncpg")
 
 @pytest.mark.parametrize("proxies", [True, False], ids=["address and pooler", "no proxies"])
 def test_each_driver_works_with_its_string(hosts, proxies):
-    script("scripts/drivers.sh all")
+    script("scripts/develop/drivers.sh all")
     db1 = hosts.start_cluster()[1]
     if proxies:
         hosts.install_packages(PROXIES)

@@ -16,7 +16,7 @@ class Shop:
     """A cluster of an earlier release, with address and pooler."""
 
     def __init__(self, hosts, commit):
-        script("scripts/drivers.sh")
+        script("scripts/develop/drivers.sh")
         self.hosts = hosts.boot(package=Path(script(f"scripts/hosts-deb.sh {commit}")))
         hosts.set_up()
         hosts.install_packages(PROXIES)

@@ -2,7 +2,7 @@
 # env.sh: makes the virtual environment, or finds it good, and says where it is and who runs PostgreSQL.
 #
 # Prints two assignments for the shell and nothing else; progress goes to standard error:
-#     found=$(scripts/env.sh); eval "$found"     # PGCTL_VENV=... PGCTL_RUN_AS=...
+#     found=$(scripts/develop/env.sh); eval "$found"     # PGCTL_VENV=... PGCTL_RUN_AS=...
 #
 # As an ordinary user: `.venv` in the checkout, and pgctl in it is the checkout itself ("editable").
 #
@@ -17,7 +17,7 @@
 # PYTHON= names the interpreter to build with.
 set -eu
 umask 022
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 checkout=$(pwd -P)

@@ -8,7 +8,7 @@
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
 # rest away: the tests that need it are skipped. Fails only when a package that every release has cannot be installed.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 packages=
@@ -35,15 +35,15 @@ from_debian() {
     )
     # shellcheck disable=SC2086
     [ -z "$lacking" ] || install_packages $lacking
-    need_newer_etcd && need_consul && need_prometheus && need_newest_pgbackrest && need_german && scripts/drivers.sh
+    need_newer_etcd && need_consul && need_prometheus && need_newest_pgbackrest && need_german && scripts/develop/drivers.sh
 }
 # shellcheck disable=SC2086
-from_conda_forge() { need_later_postgresql && need_s3 && scripts/kube-apiserver.sh $how; }
+from_conda_forge() { need_later_postgresql && need_s3 && scripts/develop/kube-apiserver.sh $how; }
 
 failed=
 (need_postgresql) || failed=1
 # The three sources are used at the same time. Unlike jobs in the background, the commands of a pipeline hear Ctrl-C.
-(from_debian) >/dev/null | (from_conda_forge) >/dev/null | scripts/peer.sh >/dev/null || true
+(from_debian) >/dev/null | (from_conda_forge) >/dev/null | scripts/develop/peer.sh >/dev/null || true
 
 # What failed there is tried by itself, in a shell of its own, and says why it fails.
 later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
@@ -57,14 +57,14 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_s3) || say "going on without an S3 server"
 (need_gcs) || say "going on without an emulator of Google Cloud Storage"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
-patroni=$(scripts/peer.sh) || say "going on without Patroni"
-drivers=$(scripts/drivers.sh) || say "going on without the drivers of applications"
+patroni=$(scripts/develop/peer.sh) || say "going on without Patroni"
+drivers=$(scripts/develop/drivers.sh) || say "going on without the drivers of applications"
 (need_german) || say "going on without a German locale"
 (need_browser >/dev/null) || say "going on without a browser"
 # shellcheck disable=SC2086
 [ -z "$packages" ] || (install_packages $packages) || failed=1
 # shellcheck disable=SC2086
-kube=$(scripts/kube-apiserver.sh $how) || { kube=; [ -n "$how" ] || failed=1; }
+kube=$(scripts/develop/kube-apiserver.sh $how) || { kube=; [ -n "$how" ] || failed=1; }
 
 # tell NAME PLACE COMMAND: a line of the list; COMMAND is what brings it.
 tell() {
@@ -77,8 +77,8 @@ zookeeper=
 tell PostgreSQL "$(postgresql_directory)" 'apt-get install postgresql'
 tell 'a later one' "$later" 'make services, with micromamba in PATH'
 tell etcd "$(command -v etcd || true)" 'apt-get install etcd-server'
-tell 'a newer etcd' "$(command -v etcd-3.5 || true)" 'scripts/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5'
-tell Consul "$(command -v consul || true)" 'scripts/unpack.sh bullseye consul usr/bin/consul, or put the program into PATH'
+tell 'a newer etcd' "$(command -v etcd-3.5 || true)" 'scripts/develop/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5'
+tell Consul "$(command -v consul || true)" 'scripts/develop/unpack.sh bullseye consul usr/bin/consul, or put the program into PATH'
 tell ZooKeeper "$zookeeper" 'apt-get install zookeeper'
 tell HAProxy "$(command -v haproxy || true)" 'apt-get install haproxy'
 tell PgBouncer "$(command -v pgbouncer || true)" 'apt-get install pgbouncer'
@@ -88,10 +88,10 @@ tell 'an S3 server' "$(command -v rclone || true)" 'make services, with micromam
 tell 'a GCS server' "$(command -v gcp-storage-emulator || true)" 'make services'
 tell 'other storage' "$(command -v azurite-blob || true)" 'make services SERVICES=emulators'
 tell Barman "$(command -v barman || true)" 'apt-get install barman'
-tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
-tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'
-tell Patroni "$patroni" scripts/peer.sh
-tell drivers "$drivers" scripts/drivers.sh
+tell promtool "$(command -v promtool || true)" 'scripts/develop/unpack.sh bookworm prometheus usr/bin/promtool'
+tell Prometheus "$(command -v prometheus || true)" 'scripts/develop/unpack.sh bookworm prometheus usr/bin/prometheus'
+tell Patroni "$patroni" scripts/develop/peer.sh
+tell drivers "$drivers" scripts/develop/drivers.sh
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
 tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'
 [ -z "$failed" ]

@@ -7,7 +7,7 @@
 set -eu
 umask 022
 out=$(realpath -m "${1:?name the directory for the packages}") && shift
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 # --- what every package holds and does ---------------------------------------------------------------------------------------
@@ -58,10 +58,10 @@ lay_out() {
     home=$root/opt/pgctl
     site=$home/lib/python$python/site-packages
     mkdir -p "$site" "$root/usr/bin" "$root/etc/pgctl"
-    pip -qq install --no-compile --target "$site" $platform --find-links "$place/wheels" --constraint scripts/bundled.txt "${wheel}[all]" >&2
+    pip -qq install --no-compile --target "$site" $platform --find-links "$place/wheels" --constraint scripts/package/bundled.txt "${wheel}[all]" >&2
     bundled=$(basename -s .dist-info "$site"/*.dist-info | sed '/^pgctl_ha-/d; s/-/==/; s/_/-/g')
-    unpinned=$(echo "$bundled" | grep -vixFf scripts/bundled.txt || true)
-    [ -z "$unpinned" ] || fail "the package would bundle what is not pinned: $unpinned" "Add it to scripts/bundled.txt."
+    unpinned=$(echo "$bundled" | grep -vixFf scripts/package/bundled.txt || true)
+    [ -z "$unpinned" ] || fail "the package would bundle what is not pinned: $unpinned" "Add it to scripts/package/bundled.txt."
     rm "$site"/pgctl_ha-*/direct_url.json
 
     mv "$site/bin" "$home"
@@ -78,7 +78,7 @@ lay_out() {
     install -Dm 644 systemd/policy/80-pgctl.preset "$root/usr/lib/systemd/system-preset/80-pgctl.preset"
     install -Dm 644 systemd/policy/needrestart.conf "$root/etc/needrestart/conf.d/pgctl.conf"
 
-    scripts/licenses.sh "$site" "$root/usr/share/doc/pgctl/licenses"
+    scripts/package/licenses.sh "$site" "$root/usr/share/doc/pgctl/licenses"
     cat LICENSE - >"$root/usr/share/doc/pgctl/copyright" <<END
 
 The package bundles these libraries, unchanged from PyPI, where their sources are. Their licences are in the folder licenses.
@@ -173,8 +173,8 @@ look_up() {
     processor=$(echo "$architecture" | sed -n 's/^amd64$/x86_64/p; s/^arm64$/aarch64/p')
     [ "$system" != ubuntu22.04 ] ||
         fail "Ubuntu 22.04 is not supported: its Python, etcd, HAProxy, PgBouncer and pgBackRest are too old" "Use Ubuntu 24.04 or later."
-    format=$(awk -v name="$system" '$1 == name { print $2 }' scripts/systems.txt)
-    python=$(awk -v name="$system" '$1 == name { print $3 }' scripts/systems.txt)
+    format=$(awk -v name="$system" '$1 == name { print $2 }' scripts/package/systems.txt)
+    python=$(awk -v name="$system" '$1 == name { print $3 }' scripts/package/systems.txt)
     if [ -n "$format" ] && [ -n "$processor" ]; then
         # EL 9 has the oldest glibc, 2.34.
         platform="--only-binary :all: --python-version $python --platform manylinux2014_$processor"
@@ -210,7 +210,7 @@ pip() { "$place/tools/bin/python" "$pip_archive/pip" --disable-pip-version-check
 
 say "making the wheel"
 # PyPI has no wheel of python-etcd, and pip builds none for another system.
-pip -qq wheel --no-deps --use-pep517 --wheel-dir "$place/wheels" --constraint scripts/bundled.txt . python-etcd >&2
+pip -qq wheel --no-deps --use-pep517 --wheel-dir "$place/wheels" --constraint scripts/package/bundled.txt . python-etcd >&2
 wheel=$(echo "$place"/wheels/pgctl_ha-*.whl)
 # For apt and dnf, "~" marks what comes before a release.
 version=$(echo "${wheel##*/}" | cut -d - -f 2 | sed 's/\.dev/~/')

@@ -4,7 +4,7 @@ mkdir -p "$place/objects/backups"
 s3=$(node kubectl get node node -o 'jsonpath={.status.addresses[0].address}')
 openssl req -x509 -newkey rsa:2048 -nodes -subj "/CN=$s3" -addext "subjectAltName=IP:$s3,DNS:$s3" \
     -keyout "$place/s3.key" -out "$place/s3.crt" 2>/dev/null
-scripts/kubernetes-node.sh beside "$(cache_directory)/rclone" serve s3 --config= --addr "$s3:9000" \
+scripts/hosts/kubernetes-node.sh beside "$(cache_directory)/rclone" serve s3 --config= --addr "$s3:9000" \
     --cert "$place/s3.crt" --key "$place/s3.key" --auth-key KEY,SECRET "$place/objects" >"$place/s3.log" 2>&1 &
 background=$!
 files=/etc/pgctl-backup

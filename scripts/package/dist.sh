@@ -3,14 +3,14 @@
 # By default it makes the packages for all targets of build-packages.sh.
 set -eu
 umask 022
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 place=$(mktemp -d)
 trap 'rm -rf "$place"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
-scripts/build-packages.sh "$place/out" ${*:-$(package_targets)} >/dev/null
+scripts/package/build-packages.sh "$place/out" ${*:-$(package_targets)} >/dev/null
 
 say "making the wheel and the source archive"
 out=dist/$(/usr/bin/python3 scripts/build_backend.py "$place/source")

@@ -1,7 +1,7 @@
 #!/bin/sh
 # clean.sh: removes what the other scripts and the tools made. A demo's data stays: `pgctl demo --fresh` removes that.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 if [ -L .venv ]; then
     elsewhere=$(readlink .venv)

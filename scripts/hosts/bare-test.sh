@@ -5,7 +5,7 @@
 # Needs root. SUITE=trixie takes another Debian than this machine's. It is made once, and kept in the cache. The copies use this
 # machine's network and certificates, because both commands install what they lack.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 [ "$(id -u)" = 0 ] || fail "only root can make a bare Debian" "Run it by sudo."

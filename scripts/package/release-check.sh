@@ -6,33 +6,33 @@
 # Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each test file of tests/hosts, such
 # as hosts-faults; "hosts" names all of those. PYTEST_ARGS and IP narrow a part, which is then not recorded.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 # The parts deb and hosts try this machine's own Debian.
 ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
     uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
-hosts=$(scripts/hosts-test.sh --list | sed 's/[^ ][^ ]*/hosts-&/g')
+hosts=$(scripts/hosts/hosts-test.sh --list | sed 's/[^ ][^ ]*/hosts-&/g')
 all="bare-12 bare-13 lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
-part_bare() { SUITE=$(debian_suite "$1") scripts/bare-test.sh; }
+part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
 part_patroni() { pytest --slow -m slow -k e2e_patroni; }
-part_deb() { scripts/deb-test.sh; }
+part_deb() { scripts/hosts/deb-test.sh; }
 part_hosts() (
     # One round tries every loss in every mode. Further ones are for the figures of `make bench`.
     [ "$1" != downtime ] || export ROUNDS="${ROUNDS:-1}"
-    scripts/hosts-test.sh "$1"
+    scripts/hosts/hosts-test.sh "$1"
 )
 part_chaos() { make -s chaos MINUTES=10 SYNC=1; }
 
 # The lowest versions that setup.cfg allows, in front of the virtual environment's.
 part_lowest() (
-    found=$(scripts/env.sh) && eval "$found" || exit
+    found=$(scripts/develop/env.sh) && eval "$found" || exit
     place=$(mktemp -d)
     trap 'rm -rf "$place"' EXIT
     chmod 755 "$place"
@@ -74,11 +74,11 @@ part_python() (
     PYTHON=$bin/python3 pytest tests/unit tests/scenarios tests/contract/test_contract_fence.py tests/e2e/test_e2e_life.py
 )
 
-part_kubernetes() { scripts/kubernetes-test.sh; }
+part_kubernetes() { scripts/hosts/kubernetes-test.sh; }
 
 part_debian() (
     SUITE=$(debian_suite "$1") && export SUITE && package=$(scripts/hosts-deb.sh) || exit
-    scripts/deb-test.sh "$package" && IP=4 scripts/hosts-test.sh "$package" faults rehearsal
+    scripts/hosts/deb-test.sh "$package" && IP=4 scripts/hosts/hosts-test.sh "$package" faults rehearsal
 )
 
 # is_installed PART: whether the part would try the version of a program that CI and the slow parts use on this machine.
@@ -88,7 +88,7 @@ is_installed() (
     etcd | pgbouncer) said=$("${1%%-*}" --version) ;;
     pgbackrest) said=$(pgbackrest version) ;;
     haproxy) said=$(haproxy -v) ;;
-    python) scripts/env.sh >/dev/null && said=$(.venv/bin/python --version) ;;
+    python) scripts/develop/env.sh >/dev/null && said=$(.venv/bin/python --version) ;;
     *) exit 1 ;;
     esac
     [ "$(echo "$said" | grep -oE '[0-9]+\.[0-9]+' | head -n 1)" = "${1#*-}" ]

@@ -2,7 +2,7 @@
 # deb-test.sh [PACKAGE]: installs PACKAGE, or that of `make deb`, on a Debian of its own, where a real systemd runs, and sees
 # it start a server, survive a crash and an upgrade, and go again without a trace but its configuration. Needs root; see hosts.sh.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 package=${1:-$(scripts/deb.sh)}

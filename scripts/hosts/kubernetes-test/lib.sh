@@ -1,9 +1,9 @@
 # Sourced before each part of kubernetes-test.sh. The cluster is prod, in the namespace $namespace.
-[ -n "${PGCTL_VENV:-}" ] || { found=$(scripts/env.sh) && eval "$found"; }
+[ -n "${PGCTL_VENV:-}" ] || { found=$(scripts/develop/env.sh) && eval "$found"; }
 need_postgresql
 place=$(mktemp -d) namespace='' namespaces='' background='' writer=''
 
-node() { scripts/kubernetes-node.sh "$@"; }
+node() { scripts/hosts/kubernetes-node.sh "$@"; }
 k() { node kubectl --namespace "$namespace" "$@"; }
 in_pod() { where=$1 && shift && k exec "$where" -- "$@"; }
 primary() { k get pods -l role=primary -o 'jsonpath={.items[*].metadata.name}'; }
@@ -72,7 +72,7 @@ client() { node beside psql -XAtw "$1" -c "$2"; } # DSN STATEMENT
 
 write() {
     dsn=$(application_dsn)
-    scripts/kubernetes-node.sh beside "$PGCTL_VENV/bin/python" scripts/kubernetes-test/writer.py "$dsn" \
+    scripts/hosts/kubernetes-node.sh beside "$PGCTL_VENV/bin/python" scripts/hosts/kubernetes-test/writer.py "$dsn" \
         >>"$place/written" 2>>"$place/errors" &
     writer=$!
     writes_continue

@@ -5,7 +5,7 @@
 # All parts run over IPv4, and three of them also over IPv6; IP=4, IP=6 or IP="4 6" chooses for all. KEEP=1 ends the run at the first
 # failure, and leaves its hosts running. PYTEST_ARGS goes to pytest.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 all=$(basename -s .py tests/hosts/test_*.py | sed 's/^test_//; s/_/-/g' | xargs)
@@ -20,7 +20,7 @@ for part in ${*:-$all}; do
 done
 [ "$(id -u)" = 0 ] || fail "only root can make the hosts" "Run it by sudo."
 need_postgresql # for its clients
-found=$(scripts/env.sh)
+found=$(scripts/develop/env.sh)
 eval "$found"
 # The parts take minutes and some print measurements, so their output is shown as it comes.
 eval "set -- ${PYTEST_ARGS:-}"

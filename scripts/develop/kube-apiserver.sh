@@ -4,7 +4,7 @@
 # Looks at PGCTL_KUBE_APISERVER, in the cache directory and in PATH. With --at-hand that is all. Otherwise it installs
 # conda-forge's kubernetes-server into the cache directory, for no Debian release has a current one.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 version=1.34 # tests/contract/services_kubernetes.py looks for this one

@@ -5,13 +5,13 @@
 # node-postgres and pgx, which only the release check tries.
 set -eu
 umask 022
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 place=$(cache_directory)/drivers
 mkdir -p "$place"
 if [ ! -e "$place/python/installed" ]; then
-    found=$(scripts/env.sh) && eval "$found"
+    found=$(scripts/develop/env.sh) && eval "$found"
     say "installing the drivers of Python in $place"
     "$(interpreter "$PGCTL_VENV/bin/python")" -m venv --clear "$place/python"
     "$place/python/bin/pip" install -qq --disable-pip-version-check 'psycopg[binary]' psycopg2-binary asyncpg django sqlalchemy >&2 ||

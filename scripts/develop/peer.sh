@@ -1,10 +1,10 @@
 #!/bin/sh
 # peer.sh: installs the released Patroni 4.1 from PyPI, in a virtual environment of its own, and prints where its program is.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
-found=$(scripts/env.sh)
+found=$(scripts/develop/env.sh)
 eval "$found"
 place=$(cache_directory)/patroni
 if [ ! -x "$place/bin/patroni" ]; then

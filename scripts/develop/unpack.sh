@@ -10,7 +10,7 @@
 # checks the archive's signature with the keys of Debian that the system has. The archive is the one that the system's
 # own sources name. Only the named package is unpacked: it must need no library that is not here.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 
 [ $# = 3 ] || [ $# = 4 ] ||
@@ -45,6 +45,6 @@ apt() {
 apt update
 apt download "$package"
 dpkg -x "$state/$package"_*.deb "$state/root"
-[ -x "$state/root/$program" ] || fail "the package $package of $suite holds no $program" "This is a fault of scripts/packages.sh."
+[ -x "$state/root/$program" ] || fail "the package $package of $suite holds no $program" "This is a fault of scripts/develop/packages.sh."
 mv "$state/root/$program" "$target"
 echo "$target"

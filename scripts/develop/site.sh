@@ -1,7 +1,7 @@
 #!/bin/sh
 # site.sh: builds docs/ into build/site, with MkDocs in a virtual environment of its own. A broken link is an error.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 venv=build/site-venv
 if [ ! -e $venv/complete ]; then

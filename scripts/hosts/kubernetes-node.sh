@@ -15,7 +15,7 @@
 # which has the logs of its parts.
 set -eu
 self=$(realpath "$0")
-. "${self%/*}/lib.sh"
+. "${self%/*}/../lib.sh"
 name=${NODE:-pgctl-node} debian=${DEBIAN:-bookworm} cache=$(cache_directory)
 version=1.34 node=10.25.0.1 pods=10.25.1.0/24 services=10.25.2.0/24 api_service=10.25.2.1
 state=${TMPDIR:-/tmp}/$name base=debian:$debian-slim
