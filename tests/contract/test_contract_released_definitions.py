@@ -29,7 +29,7 @@ def test_digests_of_every_release_show_a_change_and_nothing_else(tmp_path, pg_bi
         alpha.bootstrap().sql("CREATE TABLE public.t (n int); CREATE TABLE public.other (n int)")
         options = pg_options.merge(alpha.section.local, DYNAMIC)
         with connection.local(Instance(alpha.section, "test", "alpha", CLOCK, {}, options=options), "test", soon()) as conn:
-            first, second = (recorded_by(release, conn) for release in ("3f614d1", "fec7ac6"))
+            first, second = (recorded_by(release, conn) for release in ("format-2", "format-3"))
             assert first != second
             texts = (json.dumps(first), json.dumps(second), definitions.dumps(second))
 

@@ -68,9 +68,9 @@ def test_every_released_form_is_read(form, tmp_path):
 def test_what_is_written_today_has_the_newest_form(tmp_path):
     (data := tmp_path / "data").mkdir()
     recovery_target.write(data, datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC), {"recovery_target_lsn": "0/3000000"})
-    assert (data / "recovery.target").read_text() == (RELEASED / "versioned/data/recovery.target").read_text()
+    assert (data / "recovery.target").read_text() == (RELEASED / "format-4/data/recovery.target").read_text()
     packed = record.FenceRecord(7, True, 30 * 10**9, 5 * 10**9, 10**9, 4711, 99).pack(BOOT)
-    assert (RELEASED / "versioned/fence").read_bytes().startswith(packed)
+    assert (RELEASED / "format-4/fence").read_bytes().startswith(packed)
 
 
 LATER = {

@@ -1,4 +1,4 @@
-"""Requests and answers as the release ed2ee920 has sent them, in both directions."""
+"""Requests and answers as a release of format 7 has sent them, in both directions."""
 
 import json
 from pathlib import Path
@@ -23,7 +23,7 @@ NAMED |= {f"ROTATE {step}": each for step, each in setup.ROTATE.items()}
 
 
 def recorded(name):
-    lines = (Path(__file__).parent / "released" / "ed2ee920" / name).read_text().splitlines()
+    lines = (Path(__file__).parent / "released" / "format-7" / name).read_text().splitlines()
     return [pytest.param(NAMED[operation], *rest, id=operation) for operation, *rest in map(json.loads, lines)]
 
 

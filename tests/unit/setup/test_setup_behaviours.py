@@ -18,8 +18,8 @@ from tests.unit.setup.examples import SITE, THREE
 PENDING = dict.fromkeys(("pooler_reset", "pooler_refusal", "read_port_lag_check", "read_port_affinity"), "pending")
 
 
-def released(commit):
-    return {program: (Path(__file__).parent / "released" / commit / program.file).read_text() for program in programs.ALL}
+def released(folder):
+    return {program: (Path(__file__).parent / "released" / folder / program.file).read_text() for program in programs.ALL}
 
 
 def written(config):
@@ -29,12 +29,12 @@ def written(config):
 
 def test_the_files_of_the_last_release_stay_as_they_are():
     """If this fails, ask whether a client can notice the difference. Then it needs a row in `behaviours`."""
-    before = released("ed2ee920")
+    before = released("format-7")
     assert written(behaviours.to_preserve({}, before)) == before
 
 
 def test_a_release_without_the_reset_keeps_its_pooler_and_its_read_port():
-    before = released("75429110")
+    before = released("format-5")
     assert behaviours.to_preserve({}, before) == PENDING
     after = written(PENDING)
     assert (after[PGBOUNCER], after[KEEPALIVED]) == (before[PGBOUNCER], before[KEEPALIVED])
@@ -49,7 +49,7 @@ def test_a_setting_that_is_lost_or_misspelt_is_no_consent(name, value):
 
 def test_a_decision_stands_and_a_new_host_has_nothing_to_preserve():
     decided = {"pooler_reset": True, "pooler_refusal": False, "read_port_lag_check": "off", "read_port_affinity": "ON"}
-    assert behaviours.to_preserve(decided, released("75429110")) == {}
+    assert behaviours.to_preserve(decided, released("format-5")) == {}
     assert behaviours.to_preserve({}, dict.fromkeys(programs.ALL)) == {}
 
 
@@ -65,7 +65,7 @@ def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_
     prod, context = prod_and_context
     outdated = context.read_cluster(journal=False)
     prod.put("config", {"ttl": 40, "pooler_reset": True})
-    cluster = proxy_host.preserve_behaviours(context, outdated, released("75429110"))
+    cluster = proxy_host.preserve_behaviours(context, outdated, released("format-5"))
     assert cluster.config == prod.get("config") == {**PENDING, "ttl": 40, "pooler_reset": True}
 
 

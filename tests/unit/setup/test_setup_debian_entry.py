@@ -12,7 +12,7 @@ from pgctl.postgresql.config import text as config_text
 from pgctl.primitives.errors import ServerError
 from pgctl.setup import debian_entry, repair
 
-RELEASED = Path(__file__).with_name("released") / "fec7ac6"
+RELEASED = Path(__file__).with_name("released") / "format-3"
 
 
 @pytest.fixture(params=["just adopted", "run by an agent"])

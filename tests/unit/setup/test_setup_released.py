@@ -1,4 +1,4 @@
-"""Hosts that an earlier release has set up stay usable. `released/COMMIT` holds files as that commit wrote them."""
+"""Hosts that an earlier release has set up stay usable. `released/` holds files as it wrote them."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from pgctl.setup import configuration, plan
 from pgctl.setup.cli import first_host
 from pgctl.setup.configuration import Member
 
-RELEASES = pytest.mark.parametrize("files", [Path(__file__).with_name("released") / "fec7ac6"], ids=lambda path: path.name)
+RELEASES = pytest.mark.parametrize("files", [Path(__file__).with_name("released") / "format-3"], ids=lambda path: path.name)
 
 
 @RELEASES

@@ -35,7 +35,7 @@ def test_what_is_written_today_has_the_newest_form(tmp_path):
     build.remember_definitions(instance(tmp_path), DEFINITIONS)
     build.remember_beginning(instance(tmp_path), build.Published(50331648, ("postgres", "shop")), "7001")
     for name in OF_UPGRADE:
-        assert (data / name).read_text() == (RELEASED / "versioned/data" / name).read_text()
+        assert (data / name).read_text() == (RELEASED / "format-4/data" / name).read_text()
 
 
 def test_an_earlier_release_finds_no_difference_in_the_version_of_the_definitions():

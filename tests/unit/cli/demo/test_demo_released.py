@@ -1,4 +1,4 @@
-"""Demos of earlier releases are read, seen and stopped. `released/COMMIT` holds files as that commit wrote them."""
+"""Demos of earlier releases are read, seen and stopped. `released/` holds files as they wrote them."""
 
 import fcntl
 import json
@@ -19,7 +19,7 @@ from pgctl.primitives.errors import ConfigError
 RELEASED = Path(__file__).with_name("released")
 
 
-@pytest.mark.parametrize("release", ["3f614d1", "fec7ac6"])
+@pytest.mark.parametrize("release", ["format-2", "format-3"])
 def test_the_files_of_a_release_are_read(release):
     directory = str(RELEASED / release)
     assert files.read_plan(directory) == Plan(
@@ -33,7 +33,7 @@ def test_the_files_of_a_release_are_read(release):
 
 
 def test_a_later_version_is_refused(tmp_path):
-    document = json.loads((RELEASED / "fec7ac6/demo.json").read_text())
+    document = json.loads((RELEASED / "format-3/demo.json").read_text())
     (tmp_path / "demo.json").write_text(json.dumps({**document, "version": 2}))
     with pytest.raises(ConfigError, match="this version cannot read"):
         files.read_plan(str(tmp_path))
@@ -41,9 +41,9 @@ def test_a_later_version_is_refused(tmp_path):
 
 @pytest.fixture
 def earlier(tmp_path):
-    """The processes of a demo of 3f614d1, whose supervisor holds an empty lock file and ends without its children."""
-    shutil.copy(RELEASED / "3f614d1/demo.json", tmp_path)
-    recorded, processes = json.loads((RELEASED / "3f614d1/processes.json").read_text()), {}
+    """The processes of a demo of format 2, whose supervisor holds an empty lock file and ends without its children."""
+    shutil.copy(RELEASED / "format-2/demo.json", tmp_path)
+    recorded, processes = json.loads((RELEASED / "format-2/processes.json").read_text()), {}
     with ExitStack() as stack:
         with open(tmp_path / "demo.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
