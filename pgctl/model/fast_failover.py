@@ -20,7 +20,7 @@ def obstacle(cluster: Cluster) -> str | None:
         (settings.synchronous_mode is SyncMode.QUORUM or cluster.sync.quorum > 0, "it does not work with quorum commit"),
         (cluster.local_commits, f"{cluster.local_commits} lowers synchronous_commit, so that commits do not wait"),
         (unproven, f"it needs etcd3 as the DCS, not {unproven}"),
-        (unable, f"Patroni or an earlier release of pgctl runs on {unable}"),
+        (unable, f"it is not applied yet on {unable}, or not supported there, as by Patroni"),
         (cluster.upgrade.open, "a major upgrade is under way"),
         (not cluster.sync.standbys, "there is no synchronous standby"),
     )

@@ -56,7 +56,11 @@ def warn_of_unknown_behaviours(context: CommandContext, cluster: Cluster) -> Non
     """Warns a new host if no other has this release. Only that stores in the settings how their proxies treat clients."""
     proxy = proxy_host.stored(cluster)
     is_stored = any(each.setting in (cluster.config or {}) for each in behaviours.ALL)
-    if proxy.hosts and not is_stored and not _knowing_behaviours(context, cluster):
+    if is_stored or not proxy.hosts:
+        return
+    results = _ask(context, [each for each in cluster.members if each.name in proxy.hosts], proxy)
+    answers = [each for each in results if each.status == 200 or each.is_unsupported]
+    if answers and not any(map(_names_behaviours, answers)):
         context.warn(
             "the other hosts run an earlier release, whose pooler and read port may treat clients differently. "
             "Install this release there, and this host will do as they do"
@@ -75,8 +79,12 @@ def _knowing_behaviours(context: CommandContext, cluster: Cluster) -> list[Membe
     """Returns the members with proxies whose agents say which behaviours those have."""
     proxy = proxy_host.stored(cluster)
     members = [each for each in cluster.members if each.name in proxy.hosts]
-    answers = {each.member: json_values.fields(json_values.load(each.body)) for each in _ask(context, members, proxy)}
-    return [each for each in members if "behaviours" in answers[each.name]]
+    knowing = {each.member for each in _ask(context, members, proxy) if _names_behaviours(each)}
+    return [each for each in members if each.name in knowing]
+
+
+def _names_behaviours(result: MemberResult) -> bool:
+    return "behaviours" in json_values.fields(json_values.load(result.body))
 
 
 def wait(context: CommandContext, scope: str, members: Sequence[Member], with_behaviours: Sequence[str] = ()) -> None:

@@ -75,3 +75,11 @@ def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context,
     prod.agent("a").answers["POST", "/proxy-check"] = (200, answer)
     proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
     assert ("may treat clients differently" in capsys.readouterr().err) is warns
+
+
+@pytest.mark.parametrize(("status", "warns"), [(501, True), (503, False), (401, False)])
+def test_a_failed_request_is_no_sign_of_an_earlier_release(prod_and_context, status, warns, capsys):
+    prod, context = prod_and_context
+    prod.agent("a").answers["POST", "/proxy-check"] = (status, "no")
+    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
+    assert ("earlier release" in capsys.readouterr().err) is warns

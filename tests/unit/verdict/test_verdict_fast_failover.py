@@ -31,7 +31,10 @@ def said(*, kinds=("etcd3",) * 3, standbys=("b",), local_commits="", **settings)
         ({"synchronous_mode": SyncMode.QUORUM}, "not in effect: it does not work with quorum commit"),
         ({"local_commits": "role app"}, "not in effect: role app lowers synchronous_commit, so that commits do not wait"),
         ({"kinds": ("consul",) * 3}, "not in effect: it needs etcd3 as the DCS, not consul"),
-        ({"kinds": ("etcd3", "etcd3", "")}, "not in effect: Patroni or an earlier release of pgctl runs on c"),
+        (
+            {"kinds": ("etcd3", "etcd3", "")},
+            "not in effect: it is not applied yet on c, or not supported there, as by Patroni",
+        ),
         ({"standbys": ()}, "not in effect: there is no synchronous standby"),
     ],
 )
