@@ -19,6 +19,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import Picture, Source
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.errors import Failure, PgctlError
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.finding import Finding
@@ -90,6 +91,8 @@ class Reading:
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
     votes_age: float = 0.0
     """An agent has polled `votes` so many seconds ago."""
+    failover_delay: FailoverDelay | None = None
+    """Only `pgctl doctor` asks the DCS for it."""
 
     @cached_property
     def picture(self) -> Picture:

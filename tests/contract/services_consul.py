@@ -17,6 +17,9 @@ from tests.contract.services import find, free_ports, wait_for
 from tests.signals import send
 
 CONSUL_HINT = "needs Consul: make services (or put the program in PATH)"
+MASTER = "3e2cbd0a-7e21-4b0f-8f0c-0123456789ab"
+ACL = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"master": MASTER, "agent": MASTER}}}
+PATRONI_POLICY = 'key_prefix "service/" { policy = "write" } session_prefix "" { policy = "write" } '
 
 
 def consul_program() -> str:
@@ -142,6 +145,12 @@ class ClientAgent(Consul):
         with contextlib.suppress(OSError):
             return super().healthy() and bool(self.ask("GET", f"/v1/health/node/{self.name}", timeout=1))
         return False
+
+
+def token(server: Consul, rules: str) -> str:
+    """Returns a new token, with a policy of these rules."""
+    policy = server.ask("PUT", "/v1/acl/policy", json.dumps({"Name": uuid.uuid4().hex, "Rules": rules}).encode())
+    return server.ask("PUT", "/v1/acl/token", json.dumps({"Policies": [{"ID": policy["ID"]}]}).encode())["SecretID"]
 
 
 def _client_of(server: Consul) -> Mapping[str, object]:

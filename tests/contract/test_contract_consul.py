@@ -27,7 +27,7 @@ from pgctl.primitives.units import Seconds
 from tests.contract import services_consul
 from tests.contract.conftest import Servers
 from tests.contract.services import wait_for
-from tests.contract.services_consul import Consul
+from tests.contract.services_consul import ACL, MASTER, Consul, token
 
 pytestmark = pytest.mark.contract
 
@@ -206,22 +206,8 @@ def _held(store: Store, ttl: Seconds, name: str = "a") -> bool:
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consul]:
     """A Consul that denies what no token allows; `master` allows everything."""
-    acl = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"master": MASTER, "agent": MASTER}}}
-    with services_consul.deployed(tmp_path_factory.mktemp("acl"), settings=acl, token=MASTER) as one:
+    with services_consul.deployed(tmp_path_factory.mktemp("acl"), settings=ACL, token=MASTER) as one:
         yield one
-
-
-MASTER = "3e2cbd0a-7e21-4b0f-8f0c-0123456789ab"
-
-
-def token(server: Consul, rules: str) -> str:
-    """A new one, with a policy of these rules."""
-    body = json.dumps({"Name": uuid.uuid4().hex, "Rules": rules}).encode()
-    policy = server.ask("PUT", "/v1/acl/policy", body)
-    assert isinstance(policy, dict)
-    made = server.ask("PUT", "/v1/acl/token", json.dumps({"Policies": [{"ID": policy["ID"]}]}).encode())
-    assert isinstance(made, dict)
-    return str(made["SecretID"])
 
 
 def test_a_token_is_used_and_a_wrong_one_is_said_and_not_shown(guarded: Consul, opened: Open) -> None:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import RestSection
+from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
 from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.model.cluster import Cluster, Status
@@ -260,6 +261,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
                 LoginProblem("postgresql.authentication.pooler", "pooler", "the pooler 192.0.2.1:6432", "", True),
             )
         ),
+    ),
+    "lock-delay": (
+        read(failover_delay=consul_rights.TOKEN_LACKS_RIGHT),
+        read(failover_delay=consul_rights.LEADER_HAS_DELAY),
     ),
     "rewind": (on("db3", can_rewind=False),),
     "clock": (answering("db3", date=_HALF_A_MINUTE_AHEAD),),

@@ -28,6 +28,8 @@ CHECKS = (
           _local(lambda host, _: host.proxy_faults), after="archive"),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
           _local(host.pooler_logins), after="open-api"),
+    Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",
+          lambda reading: [Finding(*reading.failover_delay)] if reading.failover_delay else [], after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
           _local(host.warnings)),
 )  # fmt: skip

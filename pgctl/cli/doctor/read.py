@@ -5,7 +5,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -19,11 +19,13 @@ from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
+from pgctl.dcs import factory
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.model.values import poolers
-from pgctl.primitives.errors import ConfigError
+from pgctl.model.values.failover_delay import FailoverDelay
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
@@ -177,7 +179,22 @@ def read(context: CommandContext, name: str | None) -> Reading:
         if host is None or not any(fault.error for fault in host.faults):
             raise
         return Reading(name or host.scope, _now(context), host=host)
-    return replace(reading, host=tried(host, reading.cluster) if host is not None and reading.cluster is not None else host)
+    if reading.cluster is None:
+        return replace(reading, host=host)
+    delay = _read_failover_delay(context, scope, has_members_login=host is not None)
+    return replace(reading, host=tried(host, reading.cluster) if host is not None else None, failover_delay=delay)
+
+
+def _read_failover_delay(context: CommandContext, scope: str, *, has_members_login: bool) -> FailoverDelay | None:
+    section = context.configuration().store
+    if section is None or context.configuration().is_relayed:
+        return None
+    try:
+        with closing(factory.open_store(section._replace(scope=scope), context.clock)) as store:
+            return store.failover_delay(has_members_login=has_members_login, budget=context.budget())
+    except StoreUnreachable as error:
+        context.warn(f"the check lock-delay was skipped: {error}")
+        return None
 
 
 def _now(context: CommandContext) -> datetime:

@@ -24,6 +24,7 @@ from pgctl.dcs.consul.messages import Listing, Operation
 from pgctl.dcs.consul.options import ConsulOptions
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.model.cluster import Revision
+from pgctl.model.values import json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, StoreUnreachable
 from pgctl.primitives.net import Http
@@ -95,6 +96,22 @@ class ConsulClient:
         """Returns the session's id. If the answer is lost, the session expires without keys."""
         return str(self._put("/v1/session/create", body, end, base.CB.json(is_id=True)))
 
+    def try_session(self, node: str, *, end: Instant) -> str:
+        """Returns why Consul refuses a session with a check that does not exist. It looks at the token and node first."""
+        return self._try("/v1/session/create", {"node": node, "checks": ["pgctl-no-such-check"]}, end)
+
+    def may_register_node(self, name: str, *, end: Instant) -> bool:
+        """Whether the token may do that. The trial changes nothing, because it expects an index that no node has."""
+        node = {"Node": name, "Address": "127.0.0.1", "ModifyIndex": 2**52}
+        return not messages.is_denial(self._try("/v1/txn", [{"Node": {"Verb": "cas", "Node": node}}], end))
+
+    def read_holder(self, key: str, *, end: Instant) -> Mapping[str, object]:
+        """Returns the session that holds the key. It is empty if there is none, or if the token may not read it."""
+        session = json_values.text(json_values.fields(self._read(key, end)[1]).get("Session"))
+        if session is None:
+            return {}
+        return json_values.fields(self._ask(lambda agent: base.Consul.Session(agent).info(session)[1], end))
+
     def renew_session(self, session: str, *, end: Instant) -> None:
         """Raises LeaseGone."""
         self._ask(lambda agent: messages.check_renewed(base.Consul.Session(agent).renew(session), session), end)
@@ -131,6 +148,10 @@ class ConsulClient:
 
     def _put(self, path: str, body: Mapping[str, object], end: Instant, callback: Any = base.CB.bool()) -> Any:
         return self._ask(lambda agent: agent.put(callback, path, data=json.dumps(body)), end)
+
+    def _try(self, path: str, body: object, end: Instant) -> str:
+        """Sends a request that is bound to fail, and returns the text of the answer."""
+        return str(self._ask(lambda agent: agent.put(lambda answer: answer.body, path, data=json.dumps(body)), end))
 
     def _ask(
         self, ask: "Callable[[_Agent], Any]", end: Instant, *, repeatable: bool = True, http: Http | None = None

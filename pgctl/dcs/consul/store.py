@@ -52,7 +52,7 @@ from collections.abc import Mapping
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
-from pgctl.dcs.consul import messages
+from pgctl.dcs.consul import messages, rights
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
@@ -60,6 +60,7 @@ from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
 from pgctl.model.cluster import Revision
+from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -83,6 +84,7 @@ class ConsulStore(LeasedStore[Sessions]):
         base, name = keys.base_path(section.namespace, section.scope).lstrip("/"), f"{section.scope}-{section.member}"
         self._sessions = ConsulLease(self._client, clock, name.strip("-"), access.checks)
         super().__init__(base, self._sessions, clock)
+        self._checks = access.checks
         self._closed = threading.Event()
         self._last: Snapshot | None = None
 
@@ -148,6 +150,12 @@ class ConsulStore(LeasedStore[Sessions]):
                 comparison.tell({key: item.revision for key, item in found.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
                 self._closed.wait(max(0.0, end - self._clock.now()))
+
+    def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
+        if self._checks:  # they tie the sessions whatever the token may do
+            return None
+        leader = self._base + keys.LEADER
+        return rights.failover_delay(self._client, leader, has_members_token=has_members_login, end=self._end(budget))
 
     def close(self) -> None:
         self._closed.set()

@@ -1,0 +1,34 @@
+"""Finds out whether agents get the free sessions on which a timely failover depends: see `store`. Changes nothing."""
+
+from pgctl.dcs.consul import messages
+from pgctl.dcs.consul.client import ConsulClient
+from pgctl.dcs.consul.lease import NODE
+from pgctl.model.values.failover_delay import FailoverDelay
+from pgctl.primitives.units import Instant
+
+_RULES = f'`node "{NODE}" {{ policy = "write" }}` and `session "{NODE}" {{ policy = "write" }}`'
+TOKEN_LACKS_RIGHT = FailoverDelay(
+    f'the Consul token lacks a right that pgctl-agent needs, for the node "{NODE}"',
+    "Consul refuses it a session on that node, so an agent with this token must protect the leader lock by a lock delay",
+    f"add {_RULES} to the token's policy, before a move from Patroni. Restart the agents of pgctl that already run",
+)
+LEADER_HAS_DELAY = FailoverDelay(
+    "the leader lock has a lock delay in Consul",
+    f'the session of the leader is not on the node "{NODE}"',
+    f"make sure that the policy of the members' token has {_RULES}, and then restart the agents",
+)
+_NEGLIGIBLE_DELAY_NS = 10**9
+
+
+def failover_delay(client: ConsulClient, leader_key: str, *, has_members_token: bool, end: Instant) -> FailoverDelay | None:
+    """Tries the client's token, and then looks at the leader's session, which may be older than the token's policy."""
+    refusal = client.try_session(NODE, end=end)
+    if messages.is_missing_node(refusal):  # the token may create sessions, which only members do
+        if not client.may_register_node(NODE, end=end):
+            return TOKEN_LACKS_RIGHT
+    elif has_members_token and messages.is_denial(refusal):
+        return TOKEN_LACKS_RIGHT
+    session = client.read_holder(leader_key, end=end)
+    is_intended = session.get("Checks") or session.get("NodeChecks")
+    delay = session.get("LockDelay")
+    return LEADER_HAS_DELAY if isinstance(delay, int) and delay > _NEGLIGIBLE_DELAY_NS and not is_intended else None
