@@ -1,7 +1,5 @@
 """One small table a benchmark: minimum, median, maximum against a limit. Prints; measures nothing."""
 
-# ruff: noqa: T201
-
 import math
 import statistics
 from collections.abc import Sequence

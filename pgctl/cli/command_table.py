@@ -5,7 +5,6 @@ and a feature gives the full names of its own.
 """
 
 from importlib import import_module
-from types import ModuleType
 
 import click
 
@@ -81,8 +80,3 @@ def load_command(name: str) -> click.Command | None:
     command = getattr(import_module(package + module), attribute)
     assert isinstance(command, click.Command)
     return command
-
-
-def load_module(name: str) -> ModuleType:
-    """Imports a module below `pgctl.cli` that few runs of a command need."""
-    return import_module(f"pgctl.cli.{name}")

@@ -4,7 +4,6 @@ import atexit
 import gc
 import signal
 import sys
-from importlib import import_module
 
 
 def main() -> str:
@@ -13,8 +12,12 @@ def main() -> str:
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
     sys.unraisablehook = _repeat_lost_interrupt
     try:
-        import_module("pgctl.config.privileges").guard()
-        import_module("pgctl.cli.program").cli()
+        from pgctl.config import privileges
+
+        privileges.guard()
+        from pgctl.cli.program import cli
+
+        cli()
     except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"
     return ""

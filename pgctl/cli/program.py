@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 import pgctl
-from pgctl.cli.command_table import CORE, all_commands, load_command, load_module, sections
+from pgctl.cli.command_table import CORE, all_commands, load_command, sections
 from pgctl.cli.context import CommandContext
 from pgctl.cli.options import PATH, Duration
 from pgctl.cli.output import messages
@@ -20,14 +20,21 @@ _DISK_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 _WIDEST_HELP, _NARROWEST_HELP = 100, 50
 
 
+def _new_context(called: str) -> CommandContext:
+    if called != "patronictl":
+        return CommandContext()
+    from pgctl.cli.patronictl import PatronictlContext
+
+    return PatronictlContext()
+
+
 class Program(click.Group):
     """The click group. It turns every error into a line or two on stderr and an exit code."""
 
     def main(self, *args: Any, **extra: Any) -> Any:
         """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording."""
         called = os.path.basename(extra.get("prog_name") or sys.argv[0])
-        kind = load_module("patronictl").PatronictlContext if called == "patronictl" else CommandContext
-        context: CommandContext = kind()
+        context = _new_context(called)
         extra["standalone_mode"] = False
         extra["terminal_width"] = max(min(messages.terminal_size().columns or 80, _WIDEST_HELP) - 2, _NARROWEST_HELP)
         try:

@@ -128,7 +128,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("importlib", "pkgutil", "runpy", "builtins.__import__"),
-        ("dcs/factory.py", "cli/command_table.py", "cli/main.py", "features.py", "agent/system/late_modules.py"),
+        ("dcs/factory.py", "cli/command_table.py", "features.py", "agent/system/late_modules.py"),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
     ),
@@ -268,6 +268,8 @@ HIDDEN_IMPORTS = {
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",
     "cli/output/formats.py": "a formatter is imported when its format is asked for, and only a terminal has a width",
     "dcs/factory.py": "a DCS client costs 100 to 250 ms to import, and one of many is wanted",
+    "cli/main.py": "Ctrl-C during the imports must print no traceback",
+    "cli/program.py": "only a program that is called as patronictl needs that tool's wording",
     "cli/context.py": "what asks members takes a tenth of the time of `list`, which asks the store alone",
     "cli/commands/inspect/list.py": "a table in a pipe needs neither the members' answers nor the verdict",
     "model/picture.py": "`list` in a pipe draws it without answers, whose types are slow to import",

@@ -50,7 +50,7 @@ def main() -> None:
     used = {unit: seconds - before[unit] for unit, seconds in read().items()}
     if restarted := [unit for unit, seconds in used.items() if seconds < 0]:
         sys.exit(f"the host was not idle: pgctl-{restarted[0]} has restarted. Let it settle, or watch for longer.")
-    print(json.dumps({unit: seconds / watched * 100 for unit, seconds in used.items()}))  # noqa: T201
+    print(json.dumps({unit: seconds / watched * 100 for unit, seconds in used.items()}))
 
 
 if __name__ == "__main__":

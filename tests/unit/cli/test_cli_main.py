@@ -77,11 +77,13 @@ def test_a_configuration_that_may_not_be_read_is_named(tmp_path: Path, monkeypat
 
 
 def test_ctrl_c_while_the_program_loads_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(_: str) -> None:
+    def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(main, "import_module", interrupted)
-    assert main.main() == "error: interrupted, and nothing was changed"
+    with monkeypatch.context() as patch:
+        patch.setattr("builtins.__import__", interrupted)
+        message = main.main()
+    assert message == "error: interrupted, and nothing was changed"
 
 
 def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
