@@ -36,7 +36,8 @@ def switch_over(ways: dict[str, str]) -> dict[str, float]:
 
     def all_commit_after(moment: float) -> None:
         wait(
-            "commits of all clients", lambda: all(each.commits and each.commits[-1][0] > moment for each in clients.values())
+            "commits of all clients",
+            lambda: all(each.acknowledged and each.acknowledged[-1].at > moment for each in clients.values()),
         )
 
     all_commit_after(time.monotonic() + 3)
@@ -44,7 +45,7 @@ def switch_over(ways: dict[str, str]) -> dict[str, float]:
     hosts("on", 1, "pgctl switchover --force")
     all_commit_after(time.monotonic())
     done.set()
-    return {way: longest_gap([at for at, _ in client.commits[:]], since) for way, client in clients.items()}
+    return {way: longest_gap([row.at for row in client.acknowledged[:]], since) for way, client in clients.items()}
 
 
 def main() -> None:

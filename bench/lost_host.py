@@ -19,11 +19,14 @@ from typing import NamedTuple
 
 import psycopg2
 from psycopg2.errors import ReadOnlySqlTransaction
+from psycopg2.extensions import connection as Connection
+from psycopg2.extensions import cursor as Cursor
 
 from pgctl.cli.connection_strings import DRIVERS, Destination
 from pgctl.model import addresses
 from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
 from tests import report
+from tests.writing import WritingClient
 
 HOSTS = (1, 2, 3)
 MODES = {
@@ -41,7 +44,6 @@ SERVERS, LIBPQ, PROXY, POOLER = (
 LEASE = 10.0
 """Seconds within which a primary stops that cannot renew its lease."""
 _ASK_ETCD = r"cd /etc/pgctl; printf 'GET /metrics HTTP/1.0\r\n\r\n' | openssl s_client -quiet -cert host.crt -key host.key"
-_ROWS = itertools.count(time.time_ns())
 
 
 class Loss(NamedTuple):
@@ -83,29 +85,26 @@ def wait(what: str, condition: Callable[[], object], every: float = 0.5) -> None
     sys.exit(f"waited 180 s for {what}\n{last}")
 
 
-class Client:
+class Client(WritingClient):
     """Commits rows until `done`, on one session for as long as that lasts."""
 
     def __init__(self, string: str, done: threading.Event) -> None:
-        self.commits: list[tuple[float, int]] = []
-        threading.Thread(target=self._write, args=(string, done), daemon=True).start()
+        super().__init__(string, pause=0.02, done=done)
+        self.start()
 
-    def _write(self, string: str, done: threading.Event) -> None:
-        while not done.wait(0.02):
-            with suppress(psycopg2.Error), closing(psycopg2.connect(string)) as session:
-                session.autocommit = True
-                while not done.wait(0.02):
-                    with suppress(ReadOnlySqlTransaction):
-                        # Asked first, so that a standby does not log an error each time.
-                        if _ask(session, "SELECT NOT pg_is_in_recovery()")[0][0]:
-                            row = _ask(session, f"INSERT INTO rows VALUES ({next(_ROWS)}) RETURNING n")[0][0]
-                            self.commits.append((time.monotonic(), row))
+    def _connect(self) -> Connection:
+        session = super()._connect()
+        self._done.wait(self._pause)
+        return session
 
+    def _is_writable(self, cursor: Cursor) -> bool:
+        """Asks first, so that a standby does not log an error each time."""
+        cursor.execute("SELECT NOT pg_is_in_recovery()")
+        return cursor.fetchone()[0]
 
-def _ask(session: psycopg2.extensions.connection, statement: str) -> list[tuple]:
-    with session.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchall()
+    def _write(self, cursor: Cursor) -> None:
+        with suppress(ReadOnlySqlTransaction):
+            super()._write(cursor)
 
 
 def longest_gap(times: list[float], since: float) -> float:
@@ -125,7 +124,9 @@ class Stage:
 
     def _query(self, statement: str) -> list[tuple]:
         with closing(psycopg2.connect(self._string(WRITE_PORT, self._virtual, proxied=True))) as session:
-            return _ask(session, statement)
+            cursor = session.cursor()
+            cursor.execute(statement)
+            return cursor.fetchall()
 
     def _ways(self, lost: int) -> dict[str, list[str]]:
         lost_first = [self._own[n] for n in sorted(HOSTS, key=lambda n: n != lost)]
@@ -175,7 +176,7 @@ class Stage:
         clients = {way: [Client(string, done) for string in strings] for way, strings in self._ways(lost).items()}
 
         def times(way: str) -> list[float]:
-            return [at for client in clients[way] for at, _ in client.commits[:]]
+            return [row.at for client in clients[way] for row in client.acknowledged[:]]
 
         def all_commit_after(moment: float) -> None:
             wait("commits of all clients", lambda: all(max(times(way), default=0) > moment for way in clients), every=0.2)
@@ -186,7 +187,7 @@ class Stage:
         all_commit_after(time.monotonic() + (1 if loss.role == "Leader" else LEASE))
         all_commit_after(time.monotonic() + 2)
         done.set()
-        acknowledged = {row for each in clients.values() for client in each for _, row in client.commits[:]}
+        acknowledged = {row.id for each in clients.values() for client in each for row in client.acknowledged[:]}
         missing = acknowledged - {row for (row,) in self._query("SELECT n FROM rows")}
         restarted = loss.role != "Leader" and self._query(started) != before
         hosts("power", lost)

@@ -1,13 +1,16 @@
 """The client whose view the figures are. It has a session on each server, and commits on whichever is a primary."""
 
 import itertools
-import time
-from collections.abc import Callable
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-import psycopg2
+from psycopg2.extensions import connection as Connection
+from psycopg2.extensions import cursor as Cursor
 
 from bench.peer.table import Figure
+from tests.writing import Acknowledged, Failure, WritingClient
 
 _IDS = itertools.count()
 _BACKOFF = 0.05
@@ -26,8 +29,33 @@ class Commit(NamedTuple):
     """When that postmaster was started."""
 
 
+class _MemberClient(WritingClient):
+    """Stays with one member, so that a host that hangs delays no other."""
+
+    def __init__(self, cluster, member: str, commits: list[Commit], done: threading.Event) -> None:
+        super().__init__(insert="INSERT INTO commits VALUES (%s)", pause=Client.PAUSE, ids=_IDS, done=done)
+        self._cluster = cluster
+        self._member = member
+        self._commits = commits
+        self._server_start: object = None
+
+    def _connect(self) -> Connection:
+        return self._cluster.connect(self._member)
+
+    def _is_writable(self, cursor: Cursor) -> bool:
+        cursor.execute("SELECT pg_is_in_recovery(), pg_postmaster_start_time()")
+        is_standby, self._server_start = cursor.fetchone()
+        return not is_standby
+
+    def _note_row(self, row: Acknowledged) -> None:
+        self._commits.append(Commit(row.at, row.id, row.member, self._server_start))
+
+    def _pause_after(self, failure: Failure) -> float:
+        return Client.PAUSE if failure.of_row else Client.PAUSE + _BACKOFF
+
+
 class Client:
-    """For `clients.in_sessions`."""
+    """The commits on all members, in the order in which they were acknowledged."""
 
     PAUSE = 0.02
 
@@ -35,16 +63,13 @@ class Client:
         self.commits: list[Commit] = []
         self._first_watched = 0
 
-    def commit(self, name: str, run: Callable[[str], list]) -> None:
-        try:
-            ((is_standby, server_start),) = run("SELECT pg_is_in_recovery(), pg_postmaster_start_time()")
-        except psycopg2.Error:
-            time.sleep(_BACKOFF)
-            return
-        if not is_standby:
-            number = next(_IDS)
-            run(f"INSERT INTO commits VALUES ({number})")
-            self.commits.append(Commit(time.monotonic(), number, name, server_start))
+    @contextmanager
+    def writing(self, cluster) -> Iterator[None]:
+        done = threading.Event()
+        with ExitStack() as stack:
+            for member in cluster.names:
+                stack.enter_context(_MemberClient(cluster, member, self.commits, done))
+            yield
 
     def watch_from_now(self) -> None:
         """Leaves the gaps before the latest commit out of the downtime."""

@@ -65,7 +65,7 @@ class Trial:
             stack.enter_context(cluster.idle_sessions(self.old))
             if cluster.size:
                 stack.enter_context(clients.in_sessions(cluster, Load(cluster.size).change, Load.PAUSE))
-            stack.enter_context(clients.in_sessions(cluster, self.client.commit, Client.PAUSE))
+            stack.enter_context(self.client.writing(cluster))
             cluster.wait("the client commits", lambda: self.client.commits and time.monotonic() > self._ready, 0.05)
             cluster.disk.limit(speed)
             self.client.watch_from_now()

@@ -9,7 +9,7 @@ from pgctl.model.events import Event
 from tests.chaos.clients import Outage
 from tests.chaos.timing import Timer
 from tests.e2e.split_brain import Span, SplitBrainDetector, overlaps
-from tests.e2e.writer import Acknowledged
+from tests.writing import Acknowledged
 
 REACHED = 10.0
 """Seconds that a host must have been there before its rows count: it starts its agent, and is asked."""

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from tests.chaos.invariants import Violation
-from tests.e2e.writer import Acknowledged
+from tests.writing import Acknowledged
 
 NOTICED_WITHIN = 15.0
 """Seconds without a commit, after which the cluster is not healthy."""

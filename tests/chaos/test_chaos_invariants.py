@@ -14,7 +14,8 @@ from tests.chaos.invariants import Taken, Watch
 from tests.chaos.status import Status
 from tests.contract.pg_fixtures import PASSWORDS, member
 from tests.e2e.split_brain import Span
-from tests.e2e.writer import TABLE, Acknowledged
+from tests.e2e.writer import TABLE
+from tests.writing import Acknowledged
 
 ROW = Acknowledged(7, 9.9, 10.0, "a")
 LATER = (Span("a", "1", 0.0, 11.0), Span("b", "1", 30.0, 40.0))

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
+import psycopg2
 import pytest
 
 from tests.contract import services_consul
@@ -126,11 +127,10 @@ class CatalogWriter(Writer):
     def _members(self) -> tuple[str, ...]:
         return primaries(self._cluster)
 
-    def _write(self, member, session) -> bool:
-        if member not in self._members():
-            self.failed += 1
-            return False
-        return super()._write(member, session)
+    def _write(self, cursor) -> None:
+        if self._member not in self._members():
+            raise psycopg2.OperationalError(f"the catalog no longer names {self._member}")
+        super()._write(cursor)
 
 
 def test_a_client_of_the_catalog_keeps_writing_while_commands_run_on_the_primarys_host(registered: ServedCluster) -> None:

@@ -2,16 +2,14 @@
 
 import shutil
 import signal
-import threading
 import time
-from contextlib import closing, contextmanager, suppress
 
-import psycopg2
 import pytest
 
 from tests.e2e import storage
 from tests.e2e.backups import LONG, archive_all, backup, data_dir, listing, own_directory, rows, settings
 from tests.e2e.recovery import fail_over, moment_after_backup, passphrase, rebuilt
+from tests.e2e.writer import Writer
 
 __all__ = ["passphrase"]
 
@@ -139,30 +137,6 @@ def test_the_second_repository_serves_where_the_first_cannot(build, near, far, p
     assert "second" not in listing(cluster, code=1)
 
 
-@contextmanager
-def writing(cluster):
-    """Inserts rows on whichever member is the primary. Yields the numbers of those that were acknowledged."""
-    acknowledged, stop = [], threading.Event()
-
-    def write():
-        number = 0
-        while not stop.wait(0.1):
-            with suppress(psycopg2.Error, KeyError), closing(cluster.connect(cluster.leader() or "pg1")) as session:
-                while not stop.wait(0.05):
-                    number += 1
-                    session.cursor().execute("INSERT INTO written VALUES (%s)", [number])
-                    acknowledged.append(number)
-
-    cluster.query(cluster.leader(), "CREATE TABLE written (id int PRIMARY KEY)")
-    thread = threading.Thread(target=write)
-    thread.start()
-    try:
-        yield acknowledged
-    finally:
-        stop.set()
-        thread.join()
-
-
 def largest_pg_wal(cluster, leader, seconds):
     """The most segments that pg_wal has in that time."""
     largest, until = 0, time.monotonic() + seconds
@@ -182,13 +156,14 @@ def test_after_a_long_outage_with_a_failover_the_second_alone_has_every_row(
     with storage.s3(tmp_path / "storage") as server:
         backup(cluster, "enable", near)
         backup(cluster, "enable", "--second", *server.words, *passphrase)
-        with writing(cluster) as acknowledged:
+        with Writer(cluster, pause=0.05) as writer:
+            acknowledged = writer.acknowledged
             server.process.send_signal(signal.SIGSTOP)
             sizes = [largest_pg_wal(cluster, cluster.leader(), OUTAGE / 2)]
             _, leader = fail_over(cluster)
             before = len(acknowledged)
             sizes.append(largest_pg_wal(cluster, leader, OUTAGE / 2))
-            assert len(acknowledged) > before > 0
+            assert len(acknowledged) > before > 1
             assert max(sizes) < 16, f"of {OUTAGE / 15:.0f} segments"
             assert "second repository" in cluster.pgctl("status").stdout
             assert all(text.startswith("second repository") for text in listing(cluster, code=1)["problems"])
@@ -199,6 +174,6 @@ def test_after_a_long_outage_with_a_failover_the_second_alone_has_every_row(
         assert not second["gaps"] and len(second["backups"]) == 1, "it has caught up, and needed no new backup"
         shutil.rmtree(near)
         with rebuilt(cluster, tmp_path / "new", *server.words, *passphrase).running() as new:
-            restored = {number for (number,) in new.query("pg1", "TABLE written")}
+            restored = {number for (number,) in new.query("pg1", "SELECT id FROM load")}
     record_property("figures", f"{len(acknowledged)} rows acknowledged, {len(restored)} restored, pg_wal at most {sizes}")
-    assert not set(acknowledged) - restored
+    assert not {row.id for row in acknowledged} - restored

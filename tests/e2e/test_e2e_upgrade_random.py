@@ -7,21 +7,23 @@ PGCTL_UPGRADE_MINUTES. PGCTL_UPGRADE_SEED repeats their order, not their exact t
 import logging
 import os
 import random
-import threading
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import psycopg2
 import pytest
+from psycopg2.extensions import connection as Connection
+from psycopg2.extensions import cursor as Cursor
 
 from pgctl.model import membership
 from pgctl.model.upgrade import Step, UpgradePlan
 from tests.e2e.cluster import Cluster
 from tests.e2e.live_upgrade import version
 from tests.e2e.upgrading import all_hosts, left_over, prepare_live
+from tests.writing import Failure, WritingClient
 
 MINUTES, SEED = float(os.environ.get("PGCTL_UPGRADE_MINUTES", "3")), int(os.environ.get("PGCTL_UPGRADE_SEED", "1"))
 LIMIT = 300
@@ -67,59 +69,54 @@ EVENTS = ("nothing", "cancel", "cancel", "switchover", "migration", "kill agent"
 class Outage(NamedTuple):
     """Errors in a row, and whether another run of a server answered afterwards."""
 
-    errors: list[psycopg2.Error]
+    errors: list[Failure]
     moved: bool
 
 
-class Application(threading.Thread):
+class Application(WritingClient):
     """Finds the primary by a connection string with all hosts, in another order each time."""
 
     def __init__(self, cluster: Cluster, seed: float) -> None:
-        super().__init__(daemon=True)
-        self.acknowledged: list[int] = []
+        super().__init__(pause=0.05, rows_a_session=20)
         self.outages: list[Outage] = []
         self.migration_due = False
-        self._cluster, self._random, self._ended = cluster, random.Random(seed), threading.Event()
-        self._errors: list[psycopg2.Error] = []
+        self._cluster = cluster
+        self._random = random.Random(seed)
         self._server: object = None
 
-    def __enter__(self) -> "Application":
-        self.start()
-        return self
-
     def __exit__(self, *_: object) -> None:
-        self._ended.set()
-        self.join(LIMIT)
+        self.stop(LIMIT)
 
     def wait_more(self) -> None:
         enough = len(self.acknowledged) + 10
         self._cluster.wait("the application writes", lambda: len(self.acknowledged) >= enough, LIMIT)
 
-    def run(self) -> None:
-        while not self._ended.wait(0.05):
-            names = self._random.sample(self._cluster.names, len(self._cluster.names))
-            try:
-                with closing(all_hosts(self._cluster, names)) as session, session.cursor() as cursor:
-                    cursor.execute("DROP TABLE IF EXISTS staging")  # of a job that was interrupted
-                    for _ in range(20):
-                        self._work(cursor)
-            except psycopg2.Error as error:
-                self._errors.append(error)
+    def _connect(self) -> Connection:
+        session = all_hosts(self._cluster, self._random.sample(self._cluster.names, len(self._cluster.names)))
+        try:
+            session.cursor().execute("DROP TABLE IF EXISTS staging")  # of a job that was interrupted
+        except psycopg2.Error:
+            session.close()
+            raise
+        return session
 
-    def _work(self, cursor: "psycopg2.extensions.cursor") -> None:
+    def _insert(self, cursor: Cursor) -> int:
         cursor.execute("INSERT INTO ledger DEFAULT VALUES RETURNING id, pg_postmaster_start_time()")
         number, server = cursor.fetchone()
-        if self._errors:
-            self.outages.append(Outage(self._errors, server != self._server))
-        self._errors, self._server = [], server
-        self.acknowledged.append(number)
+        if self.failures:
+            self.outages.append(Outage(self.failures, server != self._server))
+        self.failures = []
+        self._server = server
+        return number
+
+    def _write(self, cursor: Cursor) -> None:
+        super()._write(cursor)
         if self.migration_due:
             self.migration_due = False
-            cursor.execute(f"ALTER TABLE ledger ADD more_{number} int DEFAULT 1")
+            cursor.execute(f"ALTER TABLE ledger ADD more_{self.acknowledged[-1].id} int DEFAULT 1")
         (statements,), n = self._random.choices(tuple(CHORES), tuple(CHORES.values())), self._random.randrange(2, 12000)
         for statement in statements:
             cursor.execute(statement.format(n=n))
-        self._ended.wait(0.05)
 
 
 class Round(NamedTuple):
@@ -202,9 +199,10 @@ def play(cluster: Cluster, words: tuple[str, ...], drawn: Round) -> bool:
     leader, keeper = cluster.wait_leader(), plan_of(cluster).keeper
     assert len({version(cluster, name) for name in cluster.names if name != keeper}) == 1
     stored = {number for (number,) in cluster.query(leader, "SELECT id FROM app.ledger")}
-    assert not set(application.acknowledged) - stored and len(set(application.acknowledged)) == len(application.acknowledged)
+    acknowledged = {row.id for row in application.acknowledged}
+    assert not acknowledged - stored and len(acknowledged) == len(application.acknowledged)
     assert cluster.query(leader, "SELECT sum(balance), count(*) FROM app.account") == [(0, 12000)]
-    assert not [error for outage in application.outages for error in outage.errors if error.pgcode not in INTERRUPTED]
+    assert not [error for outage in application.outages for error in outage.errors if error.sqlstate not in INTERRUPTED]
     in_vain = [outage.errors[0] for outage in application.outages if not outage.moved]
     assert len(in_vain) <= pauses(cluster) - paused, in_vain
     assert drawn.event not in ("nothing", "cancel", "migration") or len(application.outages) <= pauses(cluster) - paused <= 1

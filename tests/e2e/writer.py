@@ -1,52 +1,40 @@
-"""A client that writes all the time and remembers what was acknowledged: the judge of lost writes and of outages."""
+"""The writing client for a `Cluster`, whose members it tries one after the other."""
 
+import itertools
 import logging
-import threading
 import time
-from dataclasses import dataclass
 
 import psycopg2
 from psycopg2.extensions import connection as Connection
 
 from tests.e2e.cluster import PATIENCE, Cluster
+from tests.writing import Failure, WritingClient
 
 PERIOD = 0.010
 TABLE = "CREATE TABLE IF NOT EXISTS load (id bigint PRIMARY KEY, at timestamptz DEFAULT clock_timestamp())"
 
 
-@dataclass(frozen=True, slots=True)
-class Acknowledged:
-    """One write that the server confirmed; instants of time.monotonic()."""
+class Writer(WritingClient):
+    """Writes rows to whichever member is writable, in a thread of its own, from `with` to its end."""
 
-    id: int
-    sent: float
-    at: float
-    member: str
-
-
-class Writer:
-    """Writes one row every 10 ms to whichever member is writable, in a thread of its own, from `with` to its end."""
-
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, pause: float = PERIOD) -> None:
+        super().__init__(insert="INSERT INTO load (id) VALUES (%s)", pause=pause)
         self._cluster = cluster
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._work, name="writer", daemon=True)
-        self._next = 1
-        self.acknowledged: list[Acknowledged] = []
-        self.failed = 0
-        """How many writes ended in an error."""
+        self._begun = time.monotonic()
 
     def __enter__(self) -> "Writer":
         leader = self._cluster.wait_leader()
         self._cluster.query(leader, TABLE)
-        ((self._next,),) = self._cluster.query(leader, "SELECT coalesce(max(id), 0) + 1 FROM load")
-        self._thread.start()
+        ((first,),) = self._cluster.query(leader, "SELECT coalesce(max(id), 0) + 1 FROM load")
+        self._ids = itertools.count(first)
+        self.start()
         self.wait_more(1)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._stop.set()
-        self._thread.join(timeout=20)
+    @property
+    def failed(self) -> int:
+        """How many writes ended in an error."""
+        return sum(failure.of_row for failure in self.failures)
 
     def wait_more(self, count: int, timeout: float = PATIENCE) -> None:
         """Waits for `count` further acknowledged writes."""
@@ -64,42 +52,17 @@ class Writer:
         there = {row[0] for row in rows}
         return tuple(one.id for one in self.acknowledged if one.id not in there)
 
-    def _work(self) -> None:
-        member, session = "", None
-        last_write = time.monotonic()
-        while not self._stop.is_set():
-            if session is None:
-                member, session = self._find()
-                if session is None:
-                    self._stop.wait(self._cluster.pause_after(time.monotonic() - last_write, PERIOD))
-                    continue
-            if not self._write(member, session):
-                session.close()
-                session = None
-                continue
-            last_write = time.monotonic()
-            self._stop.wait(PERIOD)
-        if session is not None:
-            session.close()
-
-    def _write(self, member: str, session: Connection) -> bool:
-        """One row; its number is used once, whatever becomes of it."""
-        number, self._next = self._next, self._next + 1
-        sent = time.monotonic()
-        try:
-            with session.cursor() as cursor:
-                cursor.execute("INSERT INTO load (id) VALUES (%s)", (number,))
-        except psycopg2.Error:
-            self.failed += 1
-            return False
-        self.acknowledged.append(Acknowledged(number, sent, time.monotonic(), member))
-        return True
+    def _pause_after(self, failure: Failure) -> float:
+        if failure.of_row:
+            return 0.0
+        last_write = self.acknowledged[-1].at if self.acknowledged else self._begun
+        return self._cluster.pause_after(failure.at - last_write, self._pause)
 
     def _members(self) -> tuple[str, ...]:
         """The members that it tries."""
         return self._cluster.names
 
-    def _find(self) -> tuple[str, Connection | None]:
+    def _connect(self) -> Connection:
         """A session on a member that accepts writes, as libpq finds it."""
         for name in self._members():
             try:
@@ -107,11 +70,12 @@ class Writer:
                 with session.cursor() as cursor:
                     cursor.execute("SHOW transaction_read_only")
                     if cursor.fetchone() == ("off",):
-                        return name, session
+                        self._member = name
+                        return session
                 session.close()
             except psycopg2.Error:
                 continue
-        return "", None
+        raise psycopg2.OperationalError("no member accepts writes")
 
 
 def note(what: str, writer: Writer) -> None:

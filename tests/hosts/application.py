@@ -1,5 +1,8 @@
 """An application that inserts one row after the other, each on a new connection, and notes which were acknowledged."""
 
+import sys
+
+from tests import writing
 from tests.hosts import machines
 from tests.hosts.shell import Failed, log, wait_for
 
@@ -12,17 +15,17 @@ class Application:
         self._written = hosts.directory / "written"
         self._errors = hosts.directory / "errors"
         self._url = machines.url_in(hosts[2].run("pgctl setup --yes --database shop"))
-        self._client.eventually(f"psql -qXc 'create table rows (n int)' '{self._url}'")
-        self._written.touch()
-        insert = f"psql -qXc \"insert into rows values ($n)\" '{self._url}'"
-        loop = f"n=0; while n=$((n + 1)); do {insert} && echo $n; sleep 0.2; done"
-        self._process = hosts.spawn(f"{loop} >>{self._written} 2>{self._errors}")
+        self._client.eventually(f"psql -qXc 'create table rows (n bigint)' '{self._url}'")
+        self._errors.touch()
+        program = f"{sys.executable} -m tests.writing --pause 0.2 --rows-a-session 1"
+        insert = "insert into rows values (%s)"
+        self._process = hosts.spawn(f"exec {program} '{self._url}' '{insert}' >>{self._written} 2>{self._errors}")
 
     def stop(self):
         machines.end(self._process)
 
     def acknowledged(self):
-        return set(self._written.read_text().split())
+        return set(writing.read_printed(self._written))
 
     def stored(self):
         return set(self._client.probe(f"psql -qXAtc 'select n from rows' '{self._url}'").split())

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests import writing
 from tests.hosts.machines import at_once, password_in
 from tests.hosts.shell import PATIENCE, log, wait_for
 
@@ -32,12 +33,12 @@ class Writer:
         self.name = name
         self.url = url
         self._file = hosts.directory / f"written-{name}"
-        hosts.spawn(f"exec {sys.executable} tests/hosts/writers/writer.py '{url}' {name} >{self._file}")
+        insert = f"insert into rows values ('{name}', %s)"
+        hosts.spawn(f"exec {sys.executable} -m tests.writing '{url}' \"{insert}\" >{self._file} 2>{self._file}.errors")
 
     def acknowledged(self):
         """Returns the time of each row, by its number."""
-        text = self._file.read_text() if self._file.exists() else ""
-        return {number: float(at) for number, at in re.findall(r"(\d+) (\S+)\n", text)}
+        return writing.read_printed(self._file)
 
     def await_writes(self):
         now = time.time()

@@ -126,7 +126,7 @@ class Stage:
             yield text
 
     def await_commits(self):
-        for writer, count in [(each, len(each.commits)) for each in self.writers]:
+        for writer, count in [(each, len(each.acknowledged)) for each in self.writers]:
             writer.await_commits(count)
 
     def with_role(self, role):
@@ -201,7 +201,7 @@ class Stage:
         for alert in alerts:
             print(f"alert {alert['event']}: {alert['message']}")
         for writer in self.writers:
-            for error in dict.fromkeys(text for at, text in writer.errors[:] if at > self.begun):
+            for error in dict.fromkeys(failure.text for failure in writer.failures[:] if failure.at > self.begun):
                 print(f"a client saw: {error}")
         counted = [each for each in outcome.alerts if f"{each}?" not in section.alerts]
         if lost and min(lost) < self.may_lose_since:

@@ -72,7 +72,7 @@ client() { node beside psql -XAtw "$1" -c "$2"; } # DSN STATEMENT
 
 write() {
     dsn=$(application_dsn)
-    scripts/hosts/kubernetes-node.sh beside "$PGCTL_VENV/bin/python" scripts/hosts/kubernetes-test/writer.py "$dsn" \
+    scripts/hosts/kubernetes-node.sh beside "$PGCTL_VENV/bin/python" -m tests.writing "$dsn" "INSERT INTO written VALUES (%s)" \
         >>"$place/written" 2>>"$place/errors" &
     writer=$!
     writes_continue
