@@ -18,6 +18,8 @@ instead. These conditions ensure that:
   three cycles later at the earliest. So a streaming standby reads that parameter after `/sync`, and must not find its name.
 * The leader must answer. A job that copies from the leader asks it before it touches anything. If the job has another
   source, the leader must have answered in this cycle.
+* The leader's WAL must continue this member's. A higher position does not show that if pg_resetwal has been run there. Only
+  an operator can then choose between the two copies, and a requested clone sets this one aside.
 * The data that a clone has replaced is kept until the clone has as much WAL as that data had.
 """
 
@@ -99,6 +101,9 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
     leader = view.cluster.leader_name
     if leader is None:
         return "there is no leader, so no other member is known to have its commits"
+    sets_data_aside = isinstance(job, Rebuild) and job.requested and job.only_copy
+    if divergence.upstream_was_reset(view) and not sets_data_aside:
+        return divergence.AFTER_RESET
     if view.leads:
         # The leader of a standby cluster may copy from the remote primary. A job without a source fails, and does no harm.
         return None if job.source is None or job.source.remote else "it is the leader"

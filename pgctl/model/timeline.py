@@ -40,6 +40,7 @@ class Parting(StrEnum):
     SEEN_BY_REWIND = "seen by pg_rewind"  # it compares the switch points
     UNSEEN = "not seen by pg_rewind"  # it treats timelines with equal numbers or switch points as the same
     HALF_REWOUND = "half rewound with another server"  # the data matches neither server, and must be cloned
+    WAL_RESET = "by pg_resetwal"  # the other server may have lost commits that the data here have
 
 
 @lru_cache(maxsize=4)  # each reading of the server asks, and the file grows with each promotion

@@ -49,13 +49,15 @@ def rebuild_job(view: ReadView) -> Rebuild:
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.standby_conf(view)
-    if view.missing_wal and not request:  # the last method would restore the same backup; this one brings its WAL
+    after_reset = divergence.upstream_was_reset(view)
+    if after_reset or (view.missing_wal and not request):  # a backup may end at the same gap; this method brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
     job = Rebuild(
         source=upstreams.source(view),
         conf=conf,
         why=why,
         own_wal=divergence.holds_own_wal(view),
+        only_copy=after_reset,
         wal_end=irreversible.wal_to_replace(view),
     )
     return irreversible.with_safe_source(view, as_requested(view, job))
@@ -100,9 +102,21 @@ def wait_for_operator(view: ReadView) -> Plan:
     if view.missing_wal:
         problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
     said = f"{problem} ({why}); to reinitialize it, run `pgctl reinit {scope} {view.me}`"
+    if divergence.upstream_was_reset(view):
+        said = _choice_after_reset(view)
     reported = replace(view, memory=view.memory._replace(needs_operator=said))
     plan = reconcile.following(reported) if view.missing_wal else reconcile.quiet(reported)
     return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
+
+
+def _choice_after_reset(view: ReadView) -> str:
+    scope = view.cluster.scope
+    leader = view.cluster.leader_name
+    return (
+        f"it keeps its data, because {divergence.AFTER_RESET}; to continue with its data, without what {leader} has "
+        f"written since, run `pgctl failover {scope} --candidate {view.me}`; to continue with those of {leader}, "
+        f"run `pgctl reinit {scope} {view.me}`"
+    )
 
 
 def _why_rebuild(view: View) -> str:

@@ -128,6 +128,8 @@ def _why_not_streaming(view: View) -> str:
     archive = ", WAL comes from the archive" if view.server.replication_state else ""
     if history is None:
         return f"it does not answer{archive}"
+    if divergence.upstream_was_reset(view):
+        return f"{divergence.AFTER_RESET}: copy what you need from here before you create this standby cluster again"
     if divergence.diverged(view) is True:
         cause = "pg_rewind failed and is tried again" if view.recall(Retries).rewind_failures else "pg_rewind cannot be used"
         return f"the data here has diverged from it, and {cause}: switch over to another member, and reinitialize this one"

@@ -95,6 +95,8 @@ def _why_no_rewind(view: View) -> str | None:
     retries = view.recall(Retries)
     if view.lost_promotion:  # the data may have every commit since the snapshot, so it is set aside
         return outdated_dcs.describe(view)
+    if divergence.upstream_was_reset(view):
+        return divergence.AFTER_RESET
     if superseded.keeps_own_wal(view):
         return "the data may have commits that the promoted partner never received, so it is set aside"
     if retries.rewind_failures >= REWIND_ATTEMPTS and not rewind_due(view):
@@ -107,6 +109,8 @@ def _why_no_rewind(view: View) -> str | None:
 def _why_no_rebuild(view: View) -> str | None:
     """Returns why the agent must not reinitialize this member by itself, or None if it may."""
     retries = view.recall(Retries)
+    if divergence.upstream_was_reset(view):
+        return divergence.AFTER_RESET
     if outdated_dcs.leader_in_doubt(view):
         return outdated_dcs.describe(view)
     if retries.rewind_failures and not view.server.replace_unrewound:
@@ -366,7 +370,8 @@ def rewind_due(view: View) -> bool:
     """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
     retries = view.recall(Retries)
     is_due = view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
-    return view.server.can_rewind and is_due and not superseded.keeps_own_wal(view)
+    must_be_kept = superseded.keeps_own_wal(view) or divergence.upstream_was_reset(view)
+    return view.server.can_rewind and is_due and not must_be_kept
 
 
 @fact("this member may be reinitialized", "this member may not be reinitialized", _why_no_rebuild)

@@ -6,6 +6,7 @@ from pgctl.model.server import UNKNOWN_END, ControlData, Phase
 from pgctl.model.timeline import Parting
 
 _WAS_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
+AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"
 
 
 def was_primary(control: ControlData | None) -> bool:
@@ -67,6 +68,11 @@ def unseen_by_rewind(view: View) -> bool:
 def half_rewound(view: View) -> bool:
     """Whether a rewind was interrupted: the data are neither the old ones nor the leader's."""
     return view.upstream_history is not None and view.upstream_history.parted is Parting.HALF_REWOUND
+
+
+def upstream_was_reset(view: View) -> bool:
+    """Whether pg_resetwal has been run on the leader's data, which may therefore lack commits that the data here have."""
+    return view.upstream_history is not None and view.upstream_history.parted is Parting.WAL_RESET
 
 
 def holds_own_wal(view: View) -> bool:

@@ -107,6 +107,8 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     """The data may hold what no other member has: it is renamed, not removed."""
     requested: bool = False
     """An operator requested it: data that cannot be renamed is removed."""
+    only_copy: bool = False
+    """The leader may have lost acknowledged commits of this data: even a request removes it only with `loss_accepted`."""
     keep_data: bool = False
     """The operator was told that the data are kept until the clone works."""
     loss_accepted: bool = False
@@ -119,8 +121,12 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     """The data is the former version's, and all of it was carried over: it is kept until the upgrade is finished."""
 
     @property
+    def must_set_aside(self) -> bool:
+        return self.own_wal and (not self.requested or (self.only_copy and not self.loss_accepted))
+
+    @property
     def may_delete_first(self) -> bool:
-        return not self.keep_data if self.requested else not self.own_wal
+        return not self.must_set_aside and not self.keep_data
 
 
 class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STOPPED):

@@ -17,7 +17,7 @@ from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import segments
+from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives.units import Instant
 
 _WAITS = "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'"
@@ -39,7 +39,10 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         name = awaited or segments.suffix(lsn, int(size))
         found = {str(row[0]) for row in conn.rows(_FILES, [name], deadline)}
         gone = newest[8:] > name if not found else not awaited and _unstreamable(instance, newest, name, found)
-    return name if gone and (not awaited or awaited_at_start(instance) == (awaited, False)) else ""
+    # The answer lets a clone replace the data, so the leader must be known to have what they have.
+    if not gone or resets.separates(instance, leader, deadline):
+        return ""
+    return name if not awaited or awaited_at_start(instance) == (awaited, False) else ""
 
 
 def _unstreamable(instance: Instance, newest: str, name: str, found: set[str]) -> bool:

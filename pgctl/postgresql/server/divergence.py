@@ -1,14 +1,17 @@
 """Compares the local WAL with another server's: whether it has diverged, and what only this server has."""
 
+from contextlib import suppress
+
 from pgctl.model import timeline as timelines
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, rewinding
-from pgctl.postgresql.wal import same_log, waldump
+from pgctl.postgresql.wal import resets, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 
@@ -17,6 +20,9 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
     found = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
     if rewinding.cut_short(instance.data_dir):
         return found._replace(parted=rewinding.parting(instance.data_dir, found.timeline))
+    with suppress(ServerError):  # the rewind role may be refused; `missing_wal.find` then reports nothing either
+        if resets.separates(instance, upstream, deadline):
+            return found._replace(parted=Parting.WAL_RESET)
     control = controldata.read(instance)
     return found._replace(parted=same_log.parting(instance, upstream, found, control, replayed, deadline))
 

@@ -15,7 +15,7 @@ from pgctl.postgresql.operations.kept_data import KeptDataReader
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.sql import queries
-from pgctl.postgresql.wal import archive_backlog, timeline_history
+from pgctl.postgresql.wal import archive_backlog, resets, timeline_history
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
@@ -41,6 +41,7 @@ class StateReader:
         self._archive_failing_since: float | None = None
         self._recorded: Postmaster | None = None
         """The last postmaster whose parameters were recorded."""
+        self._checked_for_reset: Postmaster | None = None
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """See `Server.probe`."""
@@ -57,6 +58,9 @@ class StateReader:
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
             outside.note(data_dir)
             self._record_parameters(instance, found, deadline)
+            if found.postmaster != self._checked_for_reset:
+                resets.note(instance)
+                self._checked_for_reset = found.postmaster
         if found.archive_failure and not os.path.exists(archive_backlog.mark(instance, found.archive_failure, "ready")):
             found = replace(found, archive_failure="")  # the file no longer waits, as when the agent has archived it
         failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None

@@ -22,7 +22,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import segments
+from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, show_duration
@@ -165,7 +165,7 @@ class DataUpgrade:
         new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
         former, name = control.last_timeline, f"{timeline:08X}.history"
         ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
-        end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\tupgraded to PostgreSQL {files.known_major(new.data_dir)}\n"
+        end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
         files.write(wal / name, ancestors + end, files.mode_below(new.data_dir))
         (wal / "archive_status" / f"{name}.ready").touch(mode=0o600)
 

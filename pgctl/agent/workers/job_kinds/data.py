@@ -8,6 +8,8 @@ from pgctl.model.member import State
 from pgctl.model.server_config import Replacement, ServerConfig, Upstream
 from pgctl.primitives.errors import NotBegun, ServerError
 
+_ACCEPT_LOSS = "Copy what you need from this member, and then run `pgctl reinit --accept-data-loss`."
+
 
 def bootstrap(steps: Steps, job: Bootstrap) -> None:
     if steps.bootstrap is None:
@@ -27,6 +29,8 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
     can_set_aside = job.own_wal and server.check_set_aside(required=not job.requested)
+    if job.must_set_aside and not can_set_aside:
+        raise NotBegun("the data may have commits that the leader has lost, and cannot be set aside", hint=_ACCEPT_LOSS)
     data_go_first = _plan(steps, job, can_set_aside=can_set_aside)
     keep = can_set_aside and not data_go_first
     steps.pass_point_of_no_return()
@@ -36,7 +40,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     if steps.cancelled():
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
-    kept = server.set_data_aside(reason, required=not job.requested, former=job.former) if keep else ""
+    kept = server.set_data_aside(reason, required=job.must_set_aside, former=job.former) if keep else ""
     replacing = Replacement(reason, job.wal_end, job.loss_accepted, job.permission if data_go_first else None)
     done = _clone(steps, job.source, job.conf, None if kept else replacing)
     return "; ".join(filter(None, (done, f"the {'former' if job.former else 'diverged'} data is in {kept}" if kept else "")))
@@ -49,7 +53,7 @@ def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
         raise clone_plan.refused(plan.refusal)
     obstacle = plan.lack_of_space if can_set_aside else plan.data_go_first
     if obstacle and job.permission is None:
-        hint = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
+        hint = _ACCEPT_LOSS if job.only_copy else "Free disk space, or run `pgctl reinit`, which offers to delete them first."
         raise NotBegun("the present data cannot be kept during a clone", detail=obstacle, hint=hint)
     return obstacle is not None
 

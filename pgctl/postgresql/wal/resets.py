@@ -1,0 +1,79 @@
+"""Detects that pg_resetwal has been run on another server's data since the data here were last a copy of them.
+
+pg_resetwal discards all WAL, and with it the changes that had not reached the data files. The server then continues in a new
+segment, with the same system identifier and timeline. So it looks like a primary that is merely ahead, although a standby
+may have commits that it has lost.
+
+The new segment begins with a checkpoint that points to no earlier record. It lies after the redo position of the last
+checkpoint, and no standby can replay up to it. So data are from before the reset exactly if their redo position is lower.
+
+A standby's slot retains that segment. Without one the segment is recycled, so the agent notes the position in the data
+directory. Every clone, rewind and backup takes that file along, and so every later leader has it.
+
+Source: PostgreSQL 15, pg_resetwal.c (FindEndOfXLOG, WriteEmptyXLOG).
+"""
+
+import logging
+import struct
+
+from pgctl.model.lsn import Lsn
+from pgctl.model.server_config import Upstream
+from pgctl.model.values import json_values
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.wal import segments, timeline_history
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+log = logging.getLogger(__name__)
+
+NOTE = "pgctl.resetwal.json"
+UPGRADED = "upgraded to PostgreSQL"
+"""How the reason in a timeline history begins where a major upgrade has reset the WAL, after a clean shutdown."""
+
+_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
+"""A segment's address, the rest of an earlier record, and its size; then its first record's length and predecessor."""
+_EVIDENCE = f"""SELECT encode(pg_read_binary_file('{NOTE}', 0, 1024, true), 'escape'),
+    encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_HEAD.size}, true), 'hex')
+FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
+
+
+def note(instance: Instance) -> None:
+    """Records the position of a reset, if the oldest segment here shows one. A failure is only logged."""
+    names = segments.names(instance)
+    if not names:
+        return
+    try:
+        with (instance.wal_dir / names[0]).open("rb") as segment:
+            position = _reset_position(segment.read(_HEAD.size))
+        if position is not None:
+            files.write_if_changed(instance.data_dir / NOTE, file_versions.dumps({"lsn": position}))
+    except (OSError, ServerError) as error:
+        log.info("could not record whether pg_resetwal has been run: %s", error)
+
+
+def separates(instance: Instance, upstream: Upstream, deadline: Instant) -> bool:
+    """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
+    control = controldata.read(instance)
+    if control is None or control.redo_lsn is None:
+        raise ServerError("the position of the last checkpoint here is not known")
+    ((noted, head),) = connection.ask(instance, upstream, _EVIDENCE, None, deadline)
+    noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
+    position = _reset_position(bytes.fromhex(head or "")) or noted_position
+    if position is None or control.redo_lsn >= position:
+        return False
+    history = timeline_history.remote(instance, upstream, control.system_identifier, deadline)
+    return not any(each.timeline >= control.last_timeline and each.reason.startswith(UPGRADED) for each in history.switches)
+
+
+def _reset_position(head: bytes) -> Lsn | None:
+    """Returns the position of a segment with this beginning if pg_resetwal has written it, or else None."""
+    if len(head) < _HEAD.size:
+        return None
+    address, rest_of_record, segment_size, record_length, predecessor = _HEAD.unpack(head)
+    begins_wal = record_length > 0 and not rest_of_record and not predecessor
+    is_of_initdb = address == segment_size
+    return Lsn(address) if begins_wal and not is_of_initdb else None
