@@ -97,13 +97,22 @@ def _message(problem: str) -> str:
     return quoting.clean(str(Failure.parse(problem)))
 
 
+def _with_own_fix(cluster: Cluster, reading: Reading, member: Member) -> Failure | None:
+    """Returns the problem for which a member that is out of service names the fix itself, unless a job has failed."""
+    if _is_in_service(member) or member.unanswered or member.failed_start or _failure(cluster, reading, member.name):
+        return None
+    return next((problem for problem in map(Failure.parse, member.problems) if problem.hint), None)
+
+
 def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]:
     """Returns each member's problems, without the failures that a finding quotes."""
 
     def shortened(member: Member) -> Member:
         failed = (_failure(cluster, reading, member.name), *reading.failures(member.name, Subject.FILES))
         quoted = {error.message for error in failed if error}
-        return member._replace(problems=tuple(each for each in member.problems if _message(each) not in quoted))
+        own = _with_own_fix(cluster, reading, member)
+        problems = (own.message if own and each == own.line else each for each in member.problems)
+        return member._replace(problems=tuple(each for each in problems if _message(each) not in quoted))
 
     members = tuple(shortened(member) if member.problems else member for member in cluster.members)
     return availability.problems_by_member(reading.picture._replace(cluster=cluster._replace(members=members)))
@@ -180,6 +189,8 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
+    if (problem := _with_own_fix(cluster, reading, member)) is not None:
+        return problem.hint
     is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"

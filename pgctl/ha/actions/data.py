@@ -17,6 +17,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
+from pgctl.primitives.errors import Failure
 
 
 def copy_slots(view: ReadView) -> Plan:
@@ -112,11 +113,12 @@ def wait_for_operator(view: ReadView) -> Plan:
 def _choice_after_reset(view: ReadView) -> str:
     scope = view.cluster.scope
     leader = view.cluster.leader_name
-    return (
-        f"it keeps its data, because {divergence.AFTER_RESET}; to continue with its data, without what {leader} has "
-        f"written since, run `pgctl failover {scope} --candidate {view.me}`; to continue with those of {leader}, "
-        f"run `pgctl reinit {scope} {view.me}`"
+    choice = (
+        f"To continue with the data of {view.me}, without what {leader} has written since the reset, run "
+        f"`pgctl failover {scope} --candidate {view.me}`. To continue with those of {leader}, run "
+        f"`pgctl reinit {scope} {view.me}`, which sets the data of {view.me} aside."
     )
+    return Failure(f"it keeps its data, because {divergence.AFTER_RESET}", hint=choice).line
 
 
 def _why_rebuild(view: View) -> str:
