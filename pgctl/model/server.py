@@ -63,6 +63,7 @@ class ControlData:
     settings: tuple[tuple[str, str], ...] = ()
     """The parameters that must not be lower on a standby than on its primary, such as max_connections."""
     redo_lsn: Lsn | None = None
+    wal_segment_size: int = 0
 
     @property
     def cleanly_stopped(self) -> bool:

@@ -31,7 +31,7 @@ _POSTMASTER_ENDS = "database system is shut down"
 _ARCHIVER = r"archive command (?:failed|was terminated|exited)"
 _TROUBLE = r"could not|cannot|invalid|incorrect|unexpected|out-of-sequence|new timeline|WAL file is|hot standby is not"
 """How a message below FATAL begins if it reports a failure."""
-_OF_REPLICATION = r"\b(?:primary|WAL|walreceiver|timeline|resource manager|hot standby|from archive)\b"
+_OF_REPLICATION = r"\b(?:primary|WAL|log segment|walreceiver|timeline|resource manager|hot standby|from archive)\b"
 _ROUTINE = (
     r"invalid (?:record length|magic number)|unexpected pageaddr|due to administrator command|the database system is"
     r"|recovery has already ended"
@@ -50,6 +50,8 @@ _ONLY_NAMES = (
 """How the errors of a subscription begin that name objects, and repeat no value of a row. Any other may repeat one."""
 _FROM_PUBLISHER = r"could not receive data from WAL stream: "
 _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
+_UNREADABLE_WAL = r"could not read from (?:log|WAL) segment"
+_FIX_FOR_UNREADABLE_WAL = "A file in pg_wal is damaged. Run `pgctl restart` for this standby, or else `pgctl reinit`."
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
 _TOGETHER = 4.0
@@ -70,6 +72,8 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
                 detail = quoting.of_program(output[-_MOST_KEPT:], secrets)
                 output = []
             hint = "" if entry.of_session else entry.hint
+            if entry.severity == "LOG" and re.match(_UNREADABLE_WAL, entry.english):
+                hint = _FIX_FOR_UNREADABLE_WAL
             message = quoting.clean(f"{entry.severity}: {entry.message}", secrets)
             yield ErrorMessage(subject, message, quoting.clean(detail, secrets), quoting.clean(hint, secrets))
 

@@ -46,6 +46,7 @@ def parse(lines: tuple[str, ...]) -> ControlData:
             checkpoint_timeline=int(fields["Latest checkpoint's TimeLineID"]),
             redo_lsn=_position(fields.get("Latest checkpoint's REDO location")),
             redo_wal_file=fields.get("Latest checkpoint's REDO WAL file", ""),
+            wal_segment_size=int(fields.get("Bytes per WAL segment", "0")),
             minimum_recovery_lsn=_position(fields.get("Minimum recovery ending location")),
             minimum_recovery_timeline=int(fields.get("Min recovery ending loc's timeline", "0")) or None,
             incomplete=bool(_position(fields.get("Backup start location"))),

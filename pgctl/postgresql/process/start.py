@@ -15,6 +15,7 @@ from pgctl.postgresql.instance import Instance, child_environment
 from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.process import controldata, permissions, rewinding, server_lock, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.wal import truncated
 from pgctl.primitives import linux
 from pgctl.primitives.errors import ServerError, StillStarting
 from pgctl.primitives.units import Instant, Seconds
@@ -55,6 +56,8 @@ def start(
     """
     rewinding.check(instance.data_dir)
     permissions.restrict(instance)
+    if conf.standby:
+        truncated.repair(instance)
     environment = server_environment(instance)
     words = [*command(instance, conf), *extra]
     try:

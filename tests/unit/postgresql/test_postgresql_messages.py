@@ -352,3 +352,9 @@ def test_a_large_log_is_read_before_it_is_truncated(tmp_path, monkeypatch, has_s
 )
 def test_a_server_that_logs_to_no_file_also_logs_to_stderr_unless_that_piles_up(configured, expected):
     assert parameters.readable_log(configured).get("log_destination") == expected
+
+
+@pytest.mark.parametrize("word", ["log", "WAL"])
+def test_a_segment_that_replay_cannot_read_is_quoted_with_a_command(word):
+    (quote,) = picked(log((7, f"LOG:  could not read from {word} segment {1:024}, offset 0: read 1144 of 8192")))
+    assert "read 1144 of 8192" in quote.message and "pgctl reinit" in quote.hint
