@@ -6,7 +6,7 @@ from typing import NamedTuple
 from pgctl.primitives.errors import NotBegun
 from pgctl.primitives.units import show_bytes
 
-HINT = "Free or add disk space on the member's host, or remove files that do not belong in the source's data directory."
+HINT = "If disk space is short, free some on the member's host, or remove stray files from the source's data directory."
 ANSWER_WITHIN = 600.0
 """Seconds that a client waits for a plan. The job's own measurement ends only if it makes no progress."""
 _HEADROOM = 1.1

@@ -225,7 +225,8 @@ def _base_backup(instance: Instance, section: object, source: Upstream, leaves_f
     target = conninfo.text(conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major))
     with files.writing(instance.data_dir):
         staged = staging.prepare(instance.data_dir, spaces, major)
-    extra += [f"--tablespace-mapping={_escaped(old)}={_escaped(new / staged.name)}" for old, new in places.items()]
+    for old, new in places.items():
+        extra.append(f"--tablespace-mapping={_escaped(old)}={_escaped(staging.of_tablespace(staged, new))}")
     command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={target}", "-X", "stream"]
     try:
         with login.files_for([(source.host, source.port)], role) as environment:
@@ -241,6 +242,7 @@ def _base_backup(instance: Instance, section: object, source: Upstream, leaves_f
         with files.writing(instance.data_dir):
             if source.foreign_configuration:
                 _set_configuration_aside(staged)
+            staging.take_in_tablespaces(staged, spaces)
             staging.finish(staged)
     finally:
         if not leaves_files():

@@ -30,7 +30,7 @@ def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] |
     """Measures the source and this host, and returns the plan for the first usable method. Changes nothing."""
     method = next(iter(clone.usable_methods(instance, source, methods)), "basebackup")
     try:
-        if conflict := _endangers_kept_data(instance, method):
+        if conflict := _endangers_kept_data(instance, method) or _immovable_tablespace(instance, method):
             return ClonePlan(refusal=conflict)
         present = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
         needs, unmeasured = clone.measure(instance, source, method)
@@ -49,6 +49,22 @@ def _method_obstacle(instance: Instance, method: str) -> str | None:
     volume = replaced_data.first_volume(instance.data_dir)
     if volume is not None and _needs_empty_directories(instance, method):
         return f'the replica method {method} needs all of "{volume}"'
+    return None
+
+
+def _immovable_tablespace(instance: Instance, method: str) -> str | None:
+    """Returns why the data cannot make way: the path of a tablespace leads through a mount point or a link in them."""
+    if clone.overwrites(instance, method):
+        return None
+    place = instance.data_dir.resolve()
+    links = (link for link, _ in remove_data.linked_directories(place) if link.name != "pg_wal")
+    for location in (link.parent / link.readlink() for link in links):
+        for path in (location, *location.parents):
+            if path.parent.resolve().is_relative_to(place) and (path.is_symlink() or path.is_mount()):
+                return (
+                    f'the tablespace in "{location}" must first be moved out of the data directory, '
+                    f'because "{path}" is a mount point or a link inside it'
+                )
     return None
 
 

@@ -152,11 +152,16 @@ def set_aside(data_dir: Path) -> None:
 def take_along(data_dir: Path, suffix: str) -> None:
     """Moves this server's files out of the directories that it links to, before the data directory is renamed.
 
-    The WAL moves into the data directory. The files of each tablespace move to `<tablespace>.<suffix>`. Raises OSError.
+    The WAL moves into the data directory. The files of each tablespace move to `<tablespace>.<suffix>`, unless they
+    lie inside the data directory. Raises OSError.
     """
     for link, path in reversed(linked_directories(data_dir)):
         if link.name == "pg_wal":
             _bring_home(link, path)
+            continue
+        if path.is_relative_to(data_dir):
+            link.unlink()
+            link.symlink_to(os.path.relpath(path, link.parent))
             continue
         own, beside = own_tablespace_files(data_dir, path), path.with_name(f"{path.name}.{suffix}")
         beside.mkdir(mode=0o700, exist_ok=True)

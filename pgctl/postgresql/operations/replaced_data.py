@@ -254,10 +254,13 @@ def _keep(record: Record) -> None:
                 (place / _FILES).rename(place / record.kept_as)
                 files.sync_directory(place)
         if kept.is_dir():
-            wal_volume = (kept / "pg_wal", next(iter(record.shelters)) / "pg_wal")
+            data_dir = next(iter(record.shelters))
+            wal_volume = (kept / "pg_wal", data_dir / "pg_wal")
             for link, target in (wal_volume, *remove_data.linked_directories(kept)):
                 if target in record.shelters:
                     _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept / ".link")
+                elif link.name != "pg_wal" and target.is_relative_to(data_dir) and not target.is_relative_to(kept):
+                    _replace_link(link, kept / target.relative_to(data_dir), scratch=kept / ".link")
         (_main_shelter(record) / _RECORD).unlink()
     log.warning('the data from before the last clone are kept in "%s" until you delete them', kept)
 

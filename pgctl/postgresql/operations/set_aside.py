@@ -89,6 +89,10 @@ def take_back(data_dir: Path, kept_at: Path) -> None:
         if place.exists():
             shutil.rmtree(place)
         kept_at.rename(place)
+        for link, target in remove_data.linked_directories(place):
+            if not link.readlink().is_absolute():  # see `take_along`; pg_basebackup cannot map a relative location
+                link.unlink()
+                link.symlink_to(target)
         files.sync_directory(place.parent)
 
 

@@ -39,6 +39,42 @@ def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
     return staged
 
 
+def of_tablespace(staged: Path, space: Path) -> Path:
+    """Returns the directory to copy a tablespace to. One inside the data directory is staged beside the other data."""
+    inner = _inner_path(staged.parent, space)
+    return space / staged.name if inner is None else _inner_tablespaces(staged) / inner / staged.name
+
+
+def take_in_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
+    """Moves the tablespaces that belong inside the data directory into the staged copy of that. Raises OSError."""
+    links = {target: link for link, target in remove_data.linked_directories(staged)}
+    for space in tablespaces:
+        inner = _inner_path(staged.parent, space)
+        copy = of_tablespace(staged, space).resolve()
+        if inner is None or copy not in links:
+            continue
+        place = staged / inner
+        place.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for entry in copy.iterdir():
+            if (place / entry.name).exists():  # the source sends it twice if it knows its data directory by another path
+                shutil.rmtree(place / entry.name)
+            entry.rename(place / entry.name)
+        files.sync_directory(place)
+        links[copy].unlink()
+        links[copy].symlink_to(space)
+    shutil.rmtree(_inner_tablespaces(staged), ignore_errors=True)
+
+
+def _inner_tablespaces(staged: Path) -> Path:
+    return staged.with_name(f"{staged.name}.tablespaces")
+
+
+def _inner_path(data_dir: Path, space: Path) -> Path | None:
+    """Returns the path of a tablespace relative to the data directory, or None if it lies outside."""
+    place = data_dir.resolve()
+    return space.resolve().relative_to(place) if space.resolve().is_relative_to(place) else None
+
+
 def discard(data_dir: Path, tablespaces: list[Path]) -> None:
     """Removes what an interrupted copy left. Raises OSError."""
     for staged in data_dir.glob(f"{NAME}*"):
