@@ -41,6 +41,7 @@ _OF_THE_AGENT = (
     "patroni.dynamic.since",
     "pgctl.promotion.json",
     "pgctl.names.json",
+    "pgctl.resetwal.json",
     "pgctl.parameters.json",
 )
 

@@ -114,9 +114,9 @@ def _choice_after_reset(view: ReadView) -> str:
     scope = view.cluster.scope
     leader = view.cluster.leader_name
     choice = (
-        f"To continue with the data of {view.me}, without what {leader} has written since the reset, run "
-        f"`pgctl failover {scope} --candidate {view.me}`. To continue with those of {leader}, run "
-        f"`pgctl reinit {scope} {view.me}`, which sets the data of {view.me} aside."
+        f"To continue with the data of {view.me}, without what {leader} has written since the reset, stop the agent of "
+        f"{leader}, run `pgctl failover {scope} --candidate {view.me}`, and start that agent again. To continue with "
+        f"those of {leader}, run `pgctl reinit {scope} {view.me}`, which sets the data of {view.me} aside."
     )
     return Failure(f"it keeps its data, because {divergence.AFTER_RESET}", hint=choice).line
 

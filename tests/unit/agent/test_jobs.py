@@ -420,3 +420,12 @@ def test_the_failure_of_a_request_outlasts_the_success_of_other_work(runner, ori
     assert succeeds(StartStandby())
     assert [error.subject for error in runner.server.failures.standing()] == left
     assert succeeds(Restart()) and not runner.server.failures.standing()
+
+
+def test_the_only_copy_is_set_aside_even_on_request_unless_its_loss_is_accepted(runner):
+    terms = {"source": SOURCE, "own_wal": True, "only_copy": True, "requested": True}
+    runner.server.fails["check_set_aside"] = [NotBegun("it is a volume of its own")]
+    refused = runner.outcome(Rebuild(**terms))
+    assert refused.not_begun and "--accept-data-loss" in refused.message and runner.server.calls == []
+    accepted = runner.outcome(Rebuild(**terms, loss_accepted=True))
+    assert accepted.ok and accepted.lost is not None

@@ -9,6 +9,7 @@ from pgctl.model import error_messages, failover_checks
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.settings import Settings
 from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.errors import Failure
 from pgctl.verdict import alerts, judge
 from pgctl.verdict.judge import Level
 from tests.unit.agent import site
@@ -182,3 +183,10 @@ def test_only_one_host_may_hold_the_virtual_address(holders, level):
 def test_databases_without_a_result_stop_a_switchover_unless_they_only_keep_the_agent_out():
     assert dangers(b={"failed_trials": [], "untried_databases": 250}) == ("b has not tried 250 of its databases yet",)
     assert dangers(a={"failed_trials": []}, b={"failed_trials": [{**LOCALE, "trial": "untried"}]}) == ()
+
+
+def test_a_member_that_waits_for_a_choice_is_not_said_to_keep_trying():
+    problem = Failure("it keeps its data", hint="Choose a copy.").line
+    cluster = site.changed(healthy(), "c", replication_state=None, problems=(problem,))
+    (finding,) = findings(cluster, c={"quotes": [REFUSED]})
+    assert (finding.problem, finding.remedy) == ("c does not stream: it keeps its data", "Choose a copy.")

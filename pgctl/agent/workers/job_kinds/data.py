@@ -1,13 +1,17 @@
 """Jobs that create or replace the data directory."""
 
+from dataclasses import replace
+
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Bootstrap, Clone, Rebuild, RecoverBackup, Rewind
 from pgctl.model import clone_plan
+from pgctl.model.events import LostWal
 from pgctl.model.member import State
 from pgctl.model.server_config import Replacement, ServerConfig, Upstream
 from pgctl.primitives.errors import NotBegun, ServerError
 
+_FREE_SPACE = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
 _ACCEPT_LOSS = "Copy what you need from this member, and then run `pgctl reinit --accept-data-loss`."
 
 
@@ -34,7 +38,9 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     data_go_first = _plan(steps, job, can_set_aside=can_set_aside)
     keep = can_set_aside and not data_go_first
     steps.pass_point_of_no_return()
-    if job.own_wal and not job.former and job.source is not None:
+    if job.only_copy:  # the timelines do not show what the leader lacks, so the loss is unknown
+        steps.change(lambda state: replace(state, lost=LostWal(0)))
+    elif job.own_wal and not job.former and job.source is not None:
         steps.note_own_wal(job.source)
     steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
     if steps.cancelled():
@@ -53,7 +59,7 @@ def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
         raise clone_plan.refused(plan.refusal)
     obstacle = plan.lack_of_space if can_set_aside else plan.data_go_first
     if obstacle and job.permission is None:
-        hint = _ACCEPT_LOSS if job.only_copy else "Free disk space, or run `pgctl reinit`, which offers to delete them first."
+        hint = _ACCEPT_LOSS if job.only_copy else _FREE_SPACE
         raise NotBegun("the present data cannot be kept during a clone", detail=obstacle, hint=hint)
     return obstacle is not None
 
