@@ -31,6 +31,9 @@ class Retries(NamedTuple):
     rebuilds: int = 0
     """Reinitializations that failed."""
     rebuild_failed_at: Instant | None = None
+    clones: int = 0
+    """Clones that succeeded since this standby last streamed."""
+    cloned_at: Instant | None = None
 
 
 class LockRefusals(NamedTuple):
@@ -52,6 +55,10 @@ def observe(view: View) -> Retries:
         found = found._replace(retry_at=Instant(0))  # the new settings may let the server start
     if view.follows:
         found = found._replace(rebuilds=0, rewind_failures=0, rewinds=0)  # the last repair has helped
+    if view.server.replication_state == "streaming":
+        found = found._replace(clones=0, cloned_at=None)
+    elif view.ended is not None and view.ended.ok and isinstance(view.ended.job, Clone | Rebuild):
+        found = found._replace(clones=found.clones + 1, cloned_at=view.now)
     if view.ended is None or isinstance(view.ended.job, CopySlots):  # that has a pace of its own
         return found
     return _after_success(found, view.ended) if view.ended.ok else _after_failure(view, found, view.ended)

@@ -31,6 +31,8 @@ MAX_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
 REWIND_ATTEMPTS = 3
 """A rewind must fail so many times in a row before a clone takes its place, which costs far more."""
+_AFTER_USELESS_CLONES = Backoff(10.0, 6 * 3600.0)
+"""The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes."""
 
 # --- details that explain why a fact does not hold --------------------------------------------------------------------
 
@@ -117,6 +119,8 @@ def _why_no_rebuild(view: View) -> str | None:
         return "remove_data_directory_on_rewind_failure is off"
     if not retries.rewind_failures and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
+    if view.missing_wal and view.since(retries.cloned_at) < _AFTER_USELESS_CLONES.after(retries.clones - 1):
+        return f"{retries.clones} clones in a row have not helped, and the next is made later"
     if retries.rebuilds < MAX_REBUILDS or view.since(retries.rebuild_failed_at) > _wait_after(retries.rebuilds):
         return None
     return f"that has failed {retries.rebuilds} times, and is tried again later: {_show_last_failure(view)}"

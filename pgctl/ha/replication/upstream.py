@@ -8,12 +8,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import addresses
+from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
@@ -58,8 +59,9 @@ def target(view: ReadView) -> Member | None:
 
 
 def source(view: ReadView) -> Upstream | None:
-    """The server to clone from: a running member tagged `clonefrom`, the one with the most WAL first, or else the leader.
+    """The server to clone from: a member tagged `clonefrom` that follows the leader, by most WAL, or else the leader.
 
+    After a clone that has not helped it is the leader.
     In a standby cluster without a leader it is the remote, whose slot the cloning member uses, as it will be the leader.
     """
     cluster = view.cluster
@@ -67,10 +69,11 @@ def source(view: ReadView) -> Upstream | None:
     if leader is None:
         return remote_primary.upstream(view, slot=True) if cluster.leader is None else None
     from_leader = view.member_request is not None and getattr(view.member_request, "from_leader", False)
+    from_leader = from_leader or view.recall(Retries).clones > 0
     tagged = [
         member
         for member in cluster.members
-        if member.tags.clonefrom and member.state == State.RUNNING and member.name not in (view.me, leader.name)
+        if member.tags.clonefrom and member.name not in (view.me, leader.name) and _follows(cluster, member, leader)
     ]
     tagged.sort(key=lambda member: (-(member.xlog_location or 0), member.name))
     for member in [] if from_leader else tagged:
@@ -78,6 +81,18 @@ def source(view: ReadView) -> Upstream | None:
         if found is not None:
             return found
     return upstream_of(view, leader, slot=False)
+
+
+def _follows(cluster: Cluster, member: Member, leader: Member) -> bool:
+    """Whether that member streams on the leader's timeline, as does every standby through which it cascades."""
+    for _ in cluster.members:  # the tags may form a circle
+        if not membership.is_streaming(member) or member.timeline != leader.timeline:
+            return False
+        cascade = cluster.member(member.tags.replicatefrom or "")
+        if cascade is None or cascade.state != State.RUNNING or cascade.name in (leader.name, member.name):
+            return True
+        member = cascade
+    return False
 
 
 def rewind_source(view: ReadView) -> Upstream | None:
