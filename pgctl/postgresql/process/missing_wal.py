@@ -15,6 +15,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import resets, segments
@@ -40,7 +41,7 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         found = {str(row[0]) for row in conn.rows(_FILES, [name], deadline)}
         gone = newest[8:] > name if not found else not awaited and _unstreamable(instance, newest, name, found)
     # The answer lets a clone replace the data, so the leader must be known to have what they have.
-    if not gone or resets.separates(instance, leader, deadline):
+    if not gone or resets.separates(instance, leader, controldata.read(instance), deadline):
         return ""
     return name if not awaited or awaited_at_start(instance) == (awaited, False) else ""
 

@@ -56,8 +56,8 @@ def start(
     """
     rewinding.check(instance.data_dir)
     permissions.restrict(instance)
-    if conf.standby:
-        truncated.repair(instance)
+    if conf.standby and (control := controldata.read_if_possible(instance)):
+        truncated.repair(instance, control)
     environment = server_environment(instance)
     words = [*command(instance, conf), *extra]
     try:

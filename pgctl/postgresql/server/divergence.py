@@ -20,10 +20,10 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
     found = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
     if rewinding.cut_short(instance.data_dir):
         return found._replace(parted=rewinding.parting(instance.data_dir, found.timeline))
-    with suppress(ServerError):  # the rewind role may be refused; `missing_wal.find` then reports nothing either
-        if resets.separates(instance, upstream, deadline):
-            return found._replace(parted=Parting.WAL_RESET)
     control = controldata.read(instance)
+    with suppress(ServerError):  # the rewind role may be refused; `missing_wal.find` then reports nothing either
+        if resets.separates(instance, upstream, control, deadline):
+            return found._replace(parted=Parting.WAL_RESET)
     return found._replace(parted=same_log.parting(instance, upstream, found, control, replayed, deadline))
 
 

@@ -17,11 +17,11 @@ import logging
 import struct
 
 from pgctl.model.lsn import Lsn
+from pgctl.model.server import ControlData
 from pgctl.model.server_config import Upstream
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments, timeline_history
 from pgctl.primitives import file_versions
@@ -55,9 +55,8 @@ def note(instance: Instance) -> None:
         log.info("could not record whether pg_resetwal has been run: %s", error)
 
 
-def separates(instance: Instance, upstream: Upstream, deadline: Instant) -> bool:
+def separates(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
     """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
-    control = controldata.read(instance)
     if control is None or control.redo_lsn is None:
         raise ServerError("the position of the last checkpoint here is not known")
     ((noted, head),) = connection.ask(instance, upstream, _EVIDENCE, None, deadline)

@@ -10,21 +10,18 @@ Source: PostgreSQL 15, xlog.c (XLogFileInitInternal), xlogrecovery.c (XLogPageRe
 import logging
 import os
 
+from pgctl.model.server import ControlData
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
 from pgctl.postgresql.wal import segments
 
 log = logging.getLogger(__name__)
 
 
-def repair(instance: Instance) -> None:
+def repair(instance: Instance, control: ControlData) -> None:
     """Removes empty segments, and fills short ones with zeros. A failure is only logged.
 
     A segment that waits for the archiver stays as it is, so that the damage is not hidden from the archive.
     """
-    control = controldata.read_if_possible(instance)
-    if control is None:
-        return
     for name in segments.names(instance):
         path = instance.wal_dir / name
         try:
