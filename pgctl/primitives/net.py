@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from http.client import IncompleteRead
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
@@ -24,7 +24,7 @@ from urllib.parse import unquote, urlsplit
 from urllib3 import BaseHTTPResponse, PoolManager
 from urllib3.exceptions import HTTPError, ReadTimeoutError
 
-from pgctl.primitives import linux, resolver
+from pgctl.primitives import linux, resolver, threads
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent
 from pgctl.primitives.http_connection import Exchange, new_pools
@@ -166,7 +166,7 @@ class Http:
         self._clock = clock or SystemClock()
         tls = tls or Tls()
         files = (tls.cacert, tls.cert, tls.key)
-        renewed = cache(partial(RenewedContext[ssl.SSLContext], files, tls.context))
+        renewed = threads.once(partial(RenewedContext[ssl.SSLContext], files, tls.context))
         if any(files):  # unusable files are reported now; without files the first https request makes the context
             renewed()
         self._context = lambda: renewed().current()

@@ -9,10 +9,14 @@ the process can start no more threads.
 import os
 import queue
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
+from functools import cache, partial
 from typing import Generic, TypeVar
 
+_MOST_HELD_BACK = 256
+
+T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 
@@ -93,6 +97,49 @@ class Pool:
                 self._idle.append(inbox)  # before the call ends, so that the caller's next call finds this thread
             call.ended.set()
             del call  # an idle thread keeps no result alive
+
+
+def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, most: int) -> Iterator[R_co]:
+    """Does the work for each item, `most` at once, and yields the results. The work must have a deadline.
+
+    Results are held back while more work can begin, so that the caller uses them while slow work waits. Each item gets a new
+    thread, whose start waits its turn with the others. So a busy processor slows the pace, and does not use up deadlines.
+    """
+    unclaimed: dict[int, Call[R_co]] = {}
+    ended: queue.SimpleQueue[int] = queue.SimpleQueue()
+    for_inner_calls = Pool(spare=most)
+
+    def run(number: int, item: T) -> R_co:
+        for_inner_calls.reserve()
+        try:
+            return work(item)
+        finally:
+            ended.put(number)
+
+    def next_result() -> R_co:
+        call = unclaimed.pop(ended.get())
+        call.ended.wait()
+        return call.result()
+
+    with closing(for_inner_calls):
+        for number, item in enumerate(items):
+            unclaimed[number] = Call(partial(run, number, item), name, Pool(spare=0))
+            while len(unclaimed) - ended.qsize() >= most or ended.qsize() > _MOST_HELD_BACK:
+                yield next_result()
+        while unclaimed:
+            yield next_result()
+
+
+def once(make: Callable[[], T]) -> Callable[[], T]:
+    """Returns a function that caches the result of `make`. Threads that ask at the same time wait for one call of it."""
+    cached = cache(make)
+    lock = threading.Lock()
+
+    def get() -> T:
+        with lock:
+            return cached()
+
+    return get
 
 
 class _Own(threading.local):

@@ -13,6 +13,7 @@ Patroni says who it is only in its status, so every other call to a member asks 
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -126,8 +127,12 @@ class PendingCall:
 
 def listening(client: "MemberClient", members: Sequence[Member], statuses: Iterable[PeerStatus]) -> frozenset[str]:
     """Returns the members whose agents gave no answer, and whose servers accept connections. Their hosts are not lost."""
-    silent = {status.name for status in statuses if not (status.answered or status.refused or status.other_agent)}
+    silent = _without_answer(statuses)
     return frozenset(each.name for each in members if each.name in silent and client.listens(each.conn_url or "", _KNOCK))
+
+
+def _without_answer(statuses: Iterable[PeerStatus]) -> set[str]:
+    return {status.name for status in statuses if not (status.answered or status.refused or status.other_agent)}
 
 
 class MemberClient:
@@ -209,13 +214,45 @@ class MemberClient:
         optional: frozenset[str] = frozenset(),
         grace: float = 0.0,
         path: str | None = None,
+        keep_connections: bool = True,
     ) -> tuple[PeerStatus, ...]:
         """Returns the status of each member, in their order.
 
-        Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable.
+        Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable. A caller
+        that polls thousands of members has too few file descriptors to `keep_connections`.
         """
         calls = [ApiCall.to(member, "GET", path) for member in members]
+        if not keep_connections:
+            calls = [replace(call, is_poll=False) for call in calls]
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
+
+    def status_and_listening(
+        self, members: Sequence[Member], *, budget: Seconds, path: str
+    ) -> tuple[tuple[PeerStatus, ...], frozenset[str]]:
+        """Returns what `status` and `listening` do, but no servers unless some agent answers.
+
+        The server of an agent that hangs is tried before the budget is over, so that a lost host is waited for only once.
+        """
+        deadline = self._clock.now() + budget
+        calls = [ApiCall.to(member, "GET", path) for member in members]
+        pending = [self.begin(call, budget=budget) for call in calls]
+
+        def answers_by(end: float) -> list[CallResult | None]:
+            return [each.answer(Seconds(max(0.0, end - self._clock.now()))) for each in pending]
+
+        knocks = {
+            str(member.name): Call(partial(self.listens, member.conn_url or "", _KNOCK), "server")
+            for member, answer in zip(members, answers_by(deadline - min(_KNOCK, budget / 2)), strict=True)
+            if answer is None
+        }
+        statuses = tuple(
+            _status(answer or _silent(call, budget)) for call, answer in zip(calls, answers_by(deadline), strict=True)
+        )
+        if not any(status.answered for status in statuses):
+            return statuses, frozenset()
+        knocked = {name: knocks[name] for name in _without_answer(statuses) if name in knocks}
+        servers = {name for name, knock in knocked.items() if knock.ended.wait(4 * _KNOCK) and knock.result()}
+        return statuses, listening(self, [each for each in members if each.name not in knocks], statuses) | servers
 
     def after_trials(self, members: Sequence[Member], *, budget: Seconds, longest: float) -> tuple[PeerStatus, ...]:
         """Has the members repeat their trials, and returns the status of each after them. `budget` is for one request.
