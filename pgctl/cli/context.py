@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 DEFAULT_TIMEOUT = Seconds(10.0)
 """The time limit for the DCS and for short answers of members, unless --timeout is given."""
 
-_EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
+EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
 
 
 class GlobalOptions(NamedTuple):
@@ -230,18 +230,19 @@ class CommandContext:
 
     def read_all_clusters(self) -> tuple[Cluster, ...]:
         """Reads all clusters of the namespace, sorted by name. Raises ConfigError, StoreUnreachable, NoSuchCluster."""
-        with self._open_namespace() as store:
+        with self.open_namespace() as store:
             clusters = cluster_store.read_clusters(store, budget=self.budget())
         if not clusters:
-            raise NoSuchCluster("there is no cluster in the DCS", hint=_EMPTY_DCS)
+            raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
         return clusters
 
     def cluster_names(self, budget: Seconds) -> tuple[str, ...]:
         """Reads the names of all clusters in the namespace. Raises StoreUnreachable, ConfigError."""
-        with self._open_namespace() as store:
+        with self.open_namespace() as store:
             return tuple(sorted({key.partition("/")[0] for key in store.snapshot(budget=budget).items}))
 
-    def _open_namespace(self) -> closing[Store]:
+    def open_namespace(self) -> closing[Store]:
+        """Opens the DCS for the keys of all clusters. Raises ConfigError."""
         return closing(self._open_store(""))
 
     def _no_such_cluster(self, scope: str) -> NoSuchCluster:
@@ -256,7 +257,7 @@ class CommandContext:
         elif known:
             hint = did_you_mean(scope, known) or f"Known clusters: {', '.join(known)}."
         else:
-            hint = _EMPTY_DCS
+            hint = EMPTY_DCS
         return NoSuchCluster(f'there is no cluster "{scope}" in the DCS', hint=hint)
 
     def read_until(
@@ -343,12 +344,14 @@ class CommandContext:
         return output.code
 
     def close(self) -> None:
-        """Ends watches and connections."""
+        """Ends watches and connections. They are opened again on their next use."""
         for store in self._stores.values():
             store.close()
         self._stores.clear()
+        self._progress.clear()
         if "client" in vars(self):
             self.client.close()
+            del self.client
 
 
 def local_user() -> str:

@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import wraps
 from typing import Any, TypeVar
@@ -80,6 +80,8 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
             context: CommandContext = click.get_current_context().obj
             if context.own_words and name not in _ONLY_SHOW:
                 _refuse_empty(click.get_current_context())
+            if parameters.get("everything") or parameters.get("patterns"):  # patronictl has no words for these
+                return function(context, **parameters)
             return function(context, **context.complete(name, parameters))
 
         made = _config_file(click.command(name)(run))
@@ -154,6 +156,30 @@ def cluster_and_member(command: F) -> F:
     first = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters_and_members)
     second = click.argument("member_argument", required=False, metavar="[MEMBER]", shell_complete=choices.members)
     return first(second(command))
+
+
+def all_clusters(help_text: str) -> Callable[[F], F]:
+    """Adds `--all` and `--match PATTERN`, which the command passes to `is_for_fleet`."""
+    everything = click.option("-a", "--all", "everything", is_flag=True, help=help_text)
+    match = click.option(
+        "--match",
+        "patterns",
+        multiple=True,
+        metavar="PATTERN",
+        shell_complete=choices.clusters,
+        help="Like --all, but only clusters with such a name, as in 'shop-*'. May be repeated.",
+    )
+    return lambda command: everything(match(command))
+
+
+def is_for_fleet(everything: bool, patterns: Sequence[str], names: Sequence[str] | None) -> bool:
+    """Returns whether the command is for many clusters. Raises UsageError if it also has `names` as arguments."""
+    if names and (everything or patterns):
+        raise UsageError(
+            f"{'--all' if everything else '--match'} and a cluster's name exclude each other",
+            hint="Choose clusters with --match 'PATTERN', in quotes so that the shell leaves it alone.",
+        )
+    return everything or bool(patterns)
 
 
 def force(command: F) -> F:

@@ -75,7 +75,7 @@ class PatronictlContext(CommandContext):
 
     def print_output(self, output: CommandOutput) -> ExitCode:
         # While the DCS is unavailable, an empty list would claim that all members have stopped.
-        if self._command in _LISTS and self._has_read_keys and not self._parameters.get("everything"):
+        if self._command in _LISTS and self._has_read_keys:
             output = _without_silent(output)
         if self.output_format is Format.PRETTY and self._command in ANSWERS and not self._parameters.get("dry_run"):
             output = output._replace(pretty=tuple(ANSWERS[self._command](self, self._parameters, output)))
@@ -193,8 +193,8 @@ def _without_silent(output: CommandOutput) -> CommandOutput:
 
 
 def _listed(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    """Shows lag in whole MB, as TSV does. `list --all` exists only in pgctl, and stays unchanged."""
-    if output.rows is None or parameters.get("everything"):
+    """Shows lag in whole MB, as TSV does."""
+    if output.rows is None:
         yield from output.pretty
         return
     members = iter(output.rows.rows)

@@ -1,17 +1,18 @@
 """Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
 
-from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from functools import partial
 
-from pgctl.cli import own_hosts
+from pgctl.cli import fleet, own_hosts
 from pgctl.cli.context import CommandContext
+from pgctl.cli.fleet import Entry, Unread
 from pgctl.cli.views import without_store
 from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
+from pgctl.primitives import threads
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
-from pgctl.primitives.threads import Call
 from pgctl.rest import schema
 from pgctl.rest.client import listening
 from pgctl.verdict.reading import Reading
@@ -19,7 +20,11 @@ from pgctl.verdict.reading import Reading
 _ALL_TRIALS = 600.0
 _SLOW_TRIALS = 4.5
 """Seconds. An answer that comes much later would look like one from a host whose clock is ahead."""
-_CLUSTERS_AT_ONCE = 32
+_FIRST_ANSWER = 2.5
+"""Seconds for a member to answer with new trials. It waits for them for `_SHARE_OF_TRIALS` of that time."""
+_SHARE_OF_TRIALS = 0.4
+_CLUSTERS_AT_ONCE = 96
+"""Each member that hangs takes a file descriptor meanwhile, of which a process usually has 1024."""
 
 
 def read(context: CommandContext, scope: str, *, trials: bool = True, patience: float = _ALL_TRIALS) -> Reading:
@@ -30,63 +35,85 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, patience: 
     try:
         cluster = context.with_alarms(context.read_keys(scope))
         reading = with_answers(context, cluster, trials=trials)
-        slow = {answer.name for answer in reading.answers if answer.report.trials_under_way}
-        if not trials or not slow:
+        if not trials or not _with_slow_trials(reading):
             return reading
-        awaited = [member for member in cluster.members if member.name in slow]
         context.print_status("waiting for the members to try their databases")
-        for answer in context.client.after_trials(
-            awaited, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience)
-        ):
-            if left := answer.report.trials_left:  # old outcomes are no good news
-                context.warn(f"{answer.name} has yet to try {left} of its databases; `pgctl doctor` waits for them")
+        context.warn(*_await_trials(context, reading, patience))
         return read(context, scope, trials=False)
     except StoreUnreachable as error:
         return without_store.reading(context, scope, error)
 
 
+def _with_slow_trials(reading: Reading) -> set[str]:
+    return {answer.name for answer in reading.answers if answer.report.trials_under_way}
+
+
+def _await_trials(context: CommandContext, reading: Reading, patience: float) -> list[str]:
+    """Waits for the trials that are under way. Returns warnings of unfinished ones, whose old outcomes are no good news."""
+    slow = _with_slow_trials(reading)
+    awaited = [member for member in reading.picture.cluster.members if member.name in slow]
+    answers = context.client.after_trials(awaited, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience))
+    return [
+        f"{answer.name} has yet to try {answer.report.trials_left} of its databases; `pgctl doctor` waits for them"
+        for answer in answers
+        if answer.report.trials_left
+    ]
+
+
 def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False) -> Reading:
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
-    budget = context.budget(within)
+    budget = context.budget(min(within, _FIRST_ANSWER) if trials else within)
     members = membership.with_silent(cluster)
-    answers = context.client.status(
-        members, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
+    answers, servers = context.client.status_and_listening(
+        members, budget=budget, path=schema.with_trials(budget * _SHARE_OF_TRIALS) if trials else schema.DETAILED
     )
-    if trials and any(each.lag.replay for each in pictures.draw(cluster, answers).members.values()):
+    has_tried = trials and any(answer.answered and not answer.patroni for answer in answers)
+    if has_tried and any(each.lag.replay for each in pictures.draw(cluster, answers).members.values()):
         # Each member has read its position after its own trials, so the lag may be only the WAL of the time between.
         answering = [member for member, answer in zip(members, answers, strict=True) if answer.answered]
-        again = {each.name: each for each in context.client.status(answering, budget=budget, path=schema.DETAILED_FOR_POLLS)}
+        polled = context.client.status(answering, budget=budget, path=schema.DETAILED_FOR_POLLS, keep_connections=False)
+        again = {each.name: each for each in polled}
         answers = tuple(again.get(answer.name, answer) for answer in answers)
-    any_answer = any(answer.answered for answer in answers)
-    servers = listening(context.client, cluster.members, answers) if any_answer else frozenset()
+        servers |= listening(context.client, answering, polled)
     votes, votes_age = own_hosts.read_etcd_members(context)
     return Reading(cluster.scope, now, cluster, None, answers, None, votes, servers, votes_age=votes_age)
 
 
 def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> list[Reading]:
     """Asks the members of clusters that were just read. `quick` is for a watch, which a lost host must not slow down."""
-
-    def ask(cluster: Cluster) -> Reading:
-        try:
-            return with_answers(context, cluster, 1.0 if quick else 3.0)
-        except ConfigError:  # this user cannot call the members at all
-            return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)
-
-    if len(clusters) == 1:
-        return [ask(clusters[0])]
-    waiting = deque(clusters)
-    readings: dict[str, Reading] = {}
-
-    def ask_waiting() -> None:
-        while True:
-            try:
-                cluster = waiting.popleft()
-            except IndexError:
-                return
-            readings[cluster.scope] = ask(cluster)
-
-    for worker in [Call(ask_waiting, "cluster") for _ in clusters[:_CLUSTERS_AT_ONCE]]:
-        worker.ended.wait()  # each of its requests has a deadline
-        worker.result()
+    ask = partial(_ask, context, within=1.0 if quick else 3.0)
+    readings = {each.scope: each for each in threads.as_completed(ask, clusters, "cluster", most=_CLUSTERS_AT_ONCE)}
     return [readings[cluster.scope] for cluster in clusters]
+
+
+def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool = False) -> Iterator[Reading | Unread]:
+    """Yields for each matching cluster what `read` would return, the quickest first. Raises as `fleet.read` does."""
+
+    def ask(entry: Entry | Unread) -> tuple[Entry, Reading, list[str]] | Unread:
+        if isinstance(entry, Unread):
+            return entry
+        reading = with_answers(context, entry.cluster, trials=trials)
+        if not trials or not _with_slow_trials(reading):
+            return entry, reading, []
+        unfinished = _await_trials(context, reading, 0)
+        return entry, with_answers(context, entry.cluster), unfinished
+
+    _ = context.client  # made here, so that all threads share it
+    entries = fleet.read(context, patterns, to_judge=True)
+    if trials:  # a watch has none, and keeps its last screen meanwhile
+        context.print_status("asking the members")
+    for result in threads.as_completed(ask, entries, "cluster", most=_CLUSTERS_AT_ONCE):
+        if isinstance(result, Unread):
+            yield result
+            continue
+        entry, reading, unfinished = result
+        context.warn(*entry.warnings, *(f"{reading.scope}: {warning}" for warning in unfinished))
+        yield reading
+
+
+def _ask(context: CommandContext, cluster: Cluster, within: float) -> Reading:
+    try:
+        return with_answers(context, cluster, within)
+    except ConfigError:  # this user cannot call the members at all
+        return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)

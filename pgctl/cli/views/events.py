@@ -13,7 +13,7 @@ from pgctl.model.leader_change import time_of
 from pgctl.primitives.units import show_moment
 
 NO_CHANGE = "No change of leader is recorded."
-_COLUMNS = (
+COLUMNS = (
     "At",
     "Event",
     "Member",
@@ -30,8 +30,8 @@ _COLUMNS = (
     "Lost Transactions",
     "Poolers",
 )
-_SUMMARY = ("TL", "Began", "How", "Downtime", "Lost")
-_SUMMARY_TSV = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
+SUMMARY = ("TL", "Began", "How", "Downtime", "Lost")
+SUMMARY_TSV = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
 _ROOM_FOR_TIME = 100
 _ROOM_FOR_LOSS = 150
 _NARROW_LOSS = 15
@@ -47,7 +47,7 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
         lines = [f"No event is recorded since {show_moment(since)}." if since else "No event is recorded."]
     else:
         lines = [_line(journal, event) for event in selected]
-    table = Table(_COLUMNS, tuple(_row(event) for event in selected))
+    table = Table(COLUMNS, tuple(tsv_row(event) for event in selected))
     return CommandOutput(tuple(lines), table, [event_text.document(journal, event) for event in selected])
 
 
@@ -71,20 +71,24 @@ def leader_changes(history: History, journal: Journal) -> list[Event]:
 
 def summary(changes: Sequence[Event], journal: Journal) -> CommandOutput:
     """Returns a row for each change of leader, with its cause and what it cost."""
-    for_people: list[tuple[str, ...]] = []
-    for_tsv: list[tuple[str, ...]] = []
-    documents = []
-    for event in changes:
-        cause = leader_change.cause(journal, event)
-        story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
-        downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
-        lost = leader_change.loss(event)
-        began = _fit(event_text.show_time(event), len("00:00:00 UTC"), below=_ROOM_FOR_TIME)
-        for_people.append((str(event.timeline), began, story, downtime, _fit(lost, _NARROW_LOSS, below=_ROOM_FOR_LOSS)))
-        for_tsv.append((str(event.timeline), _minute(event), story, downtime, lost))
-        documents.append(events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost})
-    table = Table(_SUMMARY, tuple(for_people), frozenset({0}), narrow=Narrow(prose=2))
-    return CommandOutput((table if for_people else NO_CHANGE,), Table(_SUMMARY_TSV, tuple(for_tsv)), documents)
+    rows = [summary_row(journal, event) for event in changes]
+    table = Table(SUMMARY, tuple(for_people for for_people, _, _ in rows), frozenset({0}), narrow=Narrow(prose=2))
+    tsv = Table(SUMMARY_TSV, tuple(for_tsv for _, for_tsv, _ in rows))
+    return CommandOutput((table if rows else NO_CHANGE,), tsv, [document for _, _, document in rows])
+
+
+def summary_row(journal: Journal, event: Event) -> tuple[tuple[str, ...], tuple[str, ...], dict[str, object]]:
+    """Returns a change of leader as cells for people, as cells for TSV, and as a document."""
+    cause = leader_change.cause(journal, event)
+    story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
+    downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
+    lost = leader_change.loss(event)
+    began = _fit(event_text.show_time(event), len("00:00:00 UTC"), below=_ROOM_FOR_TIME)
+    return (
+        (str(event.timeline), began, story, downtime, _fit(lost, _NARROW_LOSS, below=_ROOM_FOR_LOSS)),
+        (str(event.timeline), _minute(event), story, downtime, lost),
+        events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost},
+    )
 
 
 def _fit(cell: str, width: int, *, below: int) -> str:
@@ -97,7 +101,7 @@ def _minute(event: Event) -> str:
     return f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
 
 
-def _row(event: Event) -> tuple[str, ...]:
+def tsv_row(event: Event) -> tuple[str, ...]:
     where = (event.member, event.source, event.target, event.timeline)
     cells = (event.at, event.what, *where, *(event.refused or (None, None)), event.rule, event.by, event.why, event.failed,
              *(event.lost or (None, None)), event.poolers)  # fmt: skip

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import membership
+from pgctl.model import membership, restarts
 from pgctl.model.picture import Picture, Source
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict import availability
@@ -20,15 +20,17 @@ class ClusterRow(NamedTuple):
     """The summary of a cluster, with the fields of JSON, YAML and TSV. The lag is the largest of any standby."""
 
     cluster: str
-    leader: str | None
-    members: int
-    members_well: int
+    leader: str | None = None
+    members: int | None = None
+    members_well: int | None = None
     """The number of members without a problem."""
-    timeline: int | None
-    lag_bytes: int
-    paused: bool
-    problems: tuple[str, ...]
-    leads: bool
+    timeline: int | None = None
+    lag_bytes: int | None = None
+    paused: bool | None = None
+    problems: tuple[str, ...] = ()
+    pending_restart: tuple[str, ...] | None = None
+    """The members that `restart --pending` would restart."""
+    leads: bool | None = None
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
@@ -48,13 +50,20 @@ def row(picture: Picture, problems: Sequence[str] | None = None) -> ClusterRow:
         max((cluster_view.receive_lag(cluster, shown) for shown in picture.members.values()), default=0),
         cluster.settings.pause,
         tuple(chain(*troubled.values()) if problems is None else problems),
+        tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
         membership.is_leading(leader) and cluster.leader_name in seen,
     )
 
 
+def unread_row(scope: str, why: str) -> ClusterRow:
+    return ClusterRow(scope, problems=(why,))
+
+
 def in_order(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
-    """Sorts the clusters: first those without a working leader, then those with other problems, each group by name."""
-    return tuple(sorted(rows, key=lambda each: (each.leads, not each.problems, each.cluster)))
+    """Sorts the clusters: first those without a working leader, then those with other problems or pending restarts."""
+    return tuple(
+        sorted(rows, key=lambda each: (bool(each.leads), not each.problems, not each.pending_restart, each.cluster))
+    )
 
 
 def _summary(each: ClusterRow) -> str:
@@ -68,9 +77,9 @@ def _summary(each: ClusterRow) -> str:
 _COLUMNS: Mapping[str, Callable[[ClusterRow], object]] = {
     "Cluster": lambda each: each.cluster,
     "Leader": lambda each: each.leader or "",
-    "Well": lambda each: f"{each.members_well}/{each.members}",
+    "Well": lambda each: "" if each.members is None else f"{each.members_well}/{each.members}",
     "TL": lambda each: each.timeline or "",
-    "Lag": lambda each: show_bytes(each.lag_bytes) if each.lag_bytes else "0",
+    "Lag": lambda each: show_bytes(each.lag_bytes) if each.lag_bytes else _cell(each.lag_bytes),
     "Paused": lambda each: "yes" if each.paused else "",
     "Problem": _summary,
 }
@@ -80,8 +89,13 @@ _NARROW = Narrow(spare=((3,), (4,), (5,)))
 
 def render(found: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     """Returns the output. `timestamp` is its first line."""
-    cells = tuple(tuple(str(show(each)) for show in _COLUMNS.values()) for each in found)
-    table = Table(tuple(_COLUMNS), cells, _RIGHT, " All clusters ", _NARROW)
+    columns = dict(_COLUMNS)
+    narrow = _NARROW
+    if any(each.pending_restart for each in found):
+        columns["Pending restart"] = lambda each: len(each.pending_restart or ()) or ""
+        narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), prose=len(_COLUMNS) - 1)
+    cells = tuple(tuple(str(show(each)) for show in columns.values()) for each in found)
+    table = Table(tuple(columns), cells, _RIGHT, " All clusters ", narrow)
     value = [{name: field for name, field in each._asdict().items() if name != "leads"} for each in found]
     rows_of_text = tuple(tuple(map(_cell, each.values())) for each in value)
     return CommandOutput(
@@ -97,5 +111,8 @@ def _cell(value: object) -> str:
 
 def _total(found: Sequence[ClusterRow]) -> str:
     """Returns the totals, because the first rows of a long table scroll out of sight."""
-    troubled, headless = sum(bool(each.problems) for each in found), sum(not each.leads for each in found)
-    return f" Clusters: {len(found)}, with problems: {troubled}, without a working leader: {headless}"
+    troubled = sum(bool(each.problems) for each in found)
+    headless = sum(each.leads is False for each in found)
+    pending = sum(bool(each.pending_restart) for each in found)
+    total = f" Clusters: {len(found)}, with problems: {troubled}, without a working leader: {headless}"
+    return f"{total}, with pending restarts: {pending}" if pending else total

@@ -1,6 +1,7 @@
 """`pgctl restart`: restart servers one after another, the standbys' first and the leader's last."""
 
 import sys
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
@@ -10,6 +11,7 @@ from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, permission, restart_risks, rolling_restart
 from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.rolling_restart import RestartOptions
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
@@ -21,6 +23,7 @@ from pgctl.rest import schema
 
 @options.command("restart")
 @options.cluster_and_members
+@options.all_clusters("With --pending: all clusters in the DCS, one after another.")
 @options.role()
 @click.option("--any", "any_one", is_flag=True, help="Restart only one server, a standby if there is one.")
 @options.scheduled
@@ -39,7 +42,9 @@ def restart(
     scheduled: str | None,
     dry_run: bool,
     verbose: bool,
-    **options: Any,
+    everything: bool,
+    patterns: Sequence[str],
+    **how: Any,
 ) -> ExitCode:
     """Restart the servers, the leader's last.
 
@@ -49,15 +54,19 @@ def restart(
     ones. No other server is then restarted for those settings, until you undo the change or give --insist.
 
     The command ends when commits work and the standbys stream again.
+
+    With --all, a cluster that is not fit is skipped and named, and a server that does not start again stops the whole run.
     """
     at = times.parse(scheduled, context.local_time())
-    wanted = RestartOptions(scheduled_at=at, **options)
+    wanted = RestartOptions(scheduled_at=at, **how)
     _check_options(wanted, context.local_time())
+    for_cron = wanted.pending and (wanted.force or prompt.assumes_yes()) and not verbose
+    context.quiet = for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
+    if options.is_for_fleet(everything, patterns, words):
+        return _restart_fleet(context, patterns, role, wanted, dry_run=dry_run)
     cluster, names = target.read_target(context, words)
     members = rolling_restart.select_members(cluster, target.select_members(cluster, names, role), wanted)
     rolling_restart.check_no_failure(cluster, members, wanted)
-    for_cron = wanted.pending and (wanted.force or prompt.assumes_yes()) and not verbose
-    context.quiet = for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if not members:
         context.print_message(
             "No restart is pending." if wanted.pending else f"{cluster.scope} has no member with the role {role}."
@@ -82,6 +91,24 @@ def restart(
     if output.code is ExitCode.DONE and at is None:
         output = output._replace(code=rolling_restart.await_service(context, cluster, results))
     return context.print_output(output)
+
+
+def _restart_fleet(
+    context: CommandContext, patterns: Sequence[str], role: str, wanted: RestartOptions, *, dry_run: bool
+) -> ExitCode:
+    option = "--match" if patterns else "--all"
+    if not wanted.pending:
+        raise UsageError(f"{option} needs --pending", hint="To restart servers that do not need it, name their cluster.")
+    for other, is_given in {"--scheduled": wanted.scheduled_at, "--insist": wanted.insist, "--any": wanted.any_one}.items():
+        if is_given:
+            raise UsageError(f"{option} and {other} exclude each other", hint=f"Use {other} on one cluster at a time.")
+    restart_of_fleet = FleetRestart(context, patterns, role, wanted)
+    if dry_run:
+        return context.print_output(restart_of_fleet.predict())
+    if not wanted.force:
+        restart_of_fleet.confirm()
+    output = restart_of_fleet.run()
+    return output.code if context.quiet else context.print_output(output)
 
 
 def _check_options(options: RestartOptions, now: datetime) -> None:

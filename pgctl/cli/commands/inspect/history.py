@@ -5,12 +5,12 @@ from datetime import UTC, datetime
 
 import click
 
-from pgctl.cli import options, watch
+from pgctl.cli import fleet, options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import events as events_view
-from pgctl.cli.views import without_store
+from pgctl.cli.views import fleet_history, without_store
 from pgctl.model import leader_change
 from pgctl.model import lsn as lsns
 from pgctl.model.documents import cluster as cluster_documents
@@ -27,6 +27,7 @@ _NEVER = datetime.min.replace(tzinfo=UTC)
 
 @options.command("history")
 @options.cluster
+@options.all_clusters("Show all clusters in the DCS in one list by time, with the columns of --summary.")
 @click.option(
     "-e", "--events", is_flag=True, help="Show all events: who became the leader, why, who asked for it, how long it took."
 )
@@ -34,7 +35,14 @@ _NEVER = datetime.min.replace(tzinfo=UTC)
 @click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="Show only this many, the newest ones.")
 @click.option("--since", metavar="TIME", help="Show only what happened since TIME, such as 2h, 18:00 or 2030-01-31.")
 def history(
-    context: CommandContext, cluster: str | None, events: bool, summary: bool, limit: int | None, since: str | None
+    context: CommandContext,
+    cluster: str | None,
+    events: bool,
+    summary: bool,
+    limit: int | None,
+    since: str | None,
+    everything: bool,
+    patterns: Sequence[str],
 ) -> ExitCode:
     """Show past leaders by timeline.
 
@@ -46,6 +54,8 @@ def history(
         raise UsageError("--events and --summary exclude each other")
     now = context.local_time()
     start = (times.parse_past(since, now) or now) if since else None
+    if options.is_for_fleet(everything, patterns, cluster):
+        return context.print_output(_of_fleet(context, patterns, start, limit, events=events))
     scope = context.scope(cluster)
     try:
         found = context.read_keys(scope)
@@ -59,6 +69,25 @@ def history(
         return context.print_output(events_view.render(found.journal, start, limit))
     for_people = summary or watch.for_people(context)
     return context.print_output(_changes(found.history, found.journal, start, limit, summary=for_people))
+
+
+def _of_fleet(
+    context: CommandContext, patterns: Sequence[str], since: datetime | None, limit: int | None, *, events: bool
+) -> CommandOutput:
+    """Returns one list for all clusters. A warning names each cluster of which something may be missing."""
+    rows: list[fleet_history.Row] = []
+    unreadable = []
+    leaderless = []
+    for entry in fleet.read(context, patterns):
+        if isinstance(entry, fleet.Unread):
+            unreadable.append(f"{entry.scope}: {entry.why}")
+            continue
+        rows += fleet_history.rows(entry.cluster, since, events=events)
+        unreadable += entry.warnings
+        if entry.cluster.leader is None:
+            leaderless.append(f"{entry.cluster.scope}: there is no leader, so what happened last may not be recorded")
+    output = fleet_history.render(rows, since, limit, events=events)
+    return output._replace(warnings=(*unreadable, *leaderless), code=ExitCode.FAILED if unreadable else ExitCode.DONE)
 
 
 def _changes(

@@ -4,7 +4,7 @@ Scripts call `list` often, so what a plain table does not need is imported where
 """
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -18,32 +18,34 @@ from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.picture import Picture
-from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ExitCode, StoreUnreachable
 
 if TYPE_CHECKING:
+    from pgctl.cli.views.namespace import ClusterRow
     from pgctl.verdict.judge import Verdict
 
 
 @options.command("list")
 @options.clusters
-@click.option(
-    "-a", "--all", "everything", is_flag=True, help="Show one line for each cluster in the DCS, with problems first."
-)
+@options.all_clusters("Show one line for each cluster in the DCS, with problems first.")
 @options.extended
 @options.timestamp
 @click.option("--check", is_flag=True, help="Ask the members, and exit with status 1 if there are problems.")
 @options.watch
 def list_(
-    context: CommandContext, clusters: tuple[str, ...], everything: bool, interval: float | None, **how: Any
+    context: CommandContext,
+    clusters: tuple[str, ...],
+    everything: bool,
+    interval: float | None,
+    patterns: Sequence[str] = (),
+    **how: Any,
 ) -> ExitCode:
     """Show the members of a cluster.
 
     JSON and YAML are one list of members, also for several clusters. Each member repeats the fields of its cluster.
     """
-    if everything and clusters:
-        raise UsageError("--all and a cluster's name exclude each other")
-    if everything:
-        return watch.repeat(context, lambda: _show_all(context, how["timestamp"], how["check"]), interval)
+    if options.is_for_fleet(everything, patterns, clusters):
+        return watch.repeat(context, lambda: _show_all(context, patterns, how["timestamp"], how["check"]), interval)
     return watch.repeat(context, lambda: show(context, clusters, interval, **how), interval)
 
 
@@ -123,19 +125,38 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> 
             return
 
 
-def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
+def _show_all(context: CommandContext, patterns: Sequence[str], timestamp: bool, check: bool) -> tuple[ExitCode, None]:
     """Shows every cluster in the DCS. A watch reads them once per interval, because some cluster changes all the time."""
     from pgctl.cli.views import namespace
 
-    clusters = context.read_all_clusters()
-    if check:
-        alarms = context.with_alarms(clusters[0]).alarms  # they concern the whole DCS
-        judged = _ask_and_judge(context, [cluster._replace(alarms=alarms) for cluster in clusters])
-        rows = namespace.in_order(namespace.row(picture, verdict.check_errors) for picture, verdict in judged)
-    else:
-        rows = namespace.in_order(namespace.row(pictures.draw(cluster)) for cluster in clusters)
+    rows = namespace.in_order(_checked_rows(context, patterns) if check else _stored_rows(context, patterns))
     context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
     return _judge([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
+
+
+def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+    from pgctl.cli import fleet
+    from pgctl.cli.views import namespace
+
+    for entry in fleet.read(context, patterns, journal=False):
+        if isinstance(entry, fleet.Unread):
+            yield namespace.unread_row(*entry)
+        else:
+            context.warn(*entry.warnings)
+            yield namespace.row(pictures.draw(entry.cluster))
+
+
+def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+    from pgctl.cli import fleet
+    from pgctl.cli.doctor import survey
+    from pgctl.cli.views import namespace
+    from pgctl.verdict import judge
+
+    for reading in survey.of_fleet(context, patterns):
+        if isinstance(reading, fleet.Unread):
+            yield namespace.unread_row(*reading)
+        else:
+            yield namespace.row(reading.picture, judge.judge(reading).check_errors)
 
 
 def _warn(context: CommandContext, clusters: Sequence[Cluster]) -> None:

@@ -1,0 +1,284 @@
+"""`pgctl restart --pending --all`: restarts one cluster after another, and stops at a server that does not start again.
+
+Runs that overlap take the clusters in the same order, and each waits for a restart that it finds under way.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pgctl.cli import fleet, target
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import forecast, leader_restart, outcome, permission, restart_risks, rolling_restart
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.rolling_restart import RestartOptions
+from pgctl.cli.output import prompt
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model import fleet_restarts, request_conflicts, restarts, states
+from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member, State
+from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.units import show_count, show_list
+from pgctl.rest import schema
+
+_NOTHING_PENDING = "No restart is pending."
+
+
+class ClusterResult(NamedTuple):
+    """This is the result for one cluster. `why_stop` says why no further cluster may be restarted."""
+
+    scope: str
+    outcome: RequestOutcome
+    detail: str = ""
+    members: Sequence[MemberResult] = ()
+    why_stop: str | None = None
+
+    @property
+    def line(self) -> str:
+        return f"{self.scope}{' is skipped' if self.outcome is RequestOutcome.SKIPPED else ''}: {self.detail}"
+
+
+def _skipped(scope: str, why: str) -> ClusterResult:
+    return ClusterResult(scope, RequestOutcome.SKIPPED, why)
+
+
+class FleetRestart:
+    """This is one run over the clusters that match."""
+
+    def __init__(self, context: CommandContext, patterns: Sequence[str], role: str, options: RestartOptions) -> None:
+        """Reads the clusters. Raises as `fleet.read` does."""
+        self._context = context
+        self._role = role
+        self._options = options
+        self._due: list[Cluster] = []
+        self._unfit: list[ClusterResult] = []
+        self._failed: dict[str, Cluster] = {}
+        """The clusters in which a server was last seen not to start."""
+        for entry in fleet.read(context, patterns, journal=False):
+            if isinstance(entry, fleet.Unread):
+                self._unfit.append(_skipped(*entry))
+                continue
+            cluster = entry.cluster
+            self._note_failures(cluster)
+            if entry.malformed:
+                self._unfit.append(_skipped(cluster.scope, entry.malformed[0]))
+            elif self._pending(cluster) or self._is_busy(cluster):
+                self._due.append(cluster)
+            elif why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
+                self._unfit.append(_skipped(cluster.scope, why))
+
+    # --- beforehand ---
+
+    def predict(self) -> CommandOutput:
+        """Returns the answer to --dry-run."""
+        skipped = list(self._unfit)
+        lines = []
+        rows = []
+        for scope in (cluster.scope for cluster in self._due):
+            self._context.print_status(f"asking the members of {scope}")
+            try:
+                cluster = self._context.read_cluster(scope)
+                if members := self._checked_members(cluster, patient=False):
+                    expected = rolling_restart.predict(self._context, cluster, members, self._options, {})
+                    sentences = (*expected.steps, expected.writes.text)
+                    lines += [f"{scope}:", *(f"  {sentence}" for sentence in sentences)]
+                    rows.append((scope, "possible", " ".join(sentences)))
+            except PgctlError as error:
+                skipped.append(_skipped(scope, error.with_hint))
+            finally:
+                self._context.close()
+        total = f"{show_count(len(rows), 'cluster')} would be restarted. Nothing was changed."
+        rows += [(each.scope, each.outcome, each.detail) for each in skipped]
+        return CommandOutput(
+            (*lines, *(each.line for each in skipped), total if rows else _NOTHING_PENDING),
+            Table(("Cluster", "Result", "Detail"), tuple(rows)),
+            [dict(zip(("cluster", "result", "detail"), row, strict=True)) for row in rows],
+            code=ExitCode.FAILED if skipped else ExitCode.DONE,
+        )
+
+    def confirm(self) -> None:
+        """Lists the pending restarts, and asks once for all. Raises as `prompt.confirm` does."""
+        if not self._due:
+            return
+        for cluster in self._due:
+            turns = restarts.order(cluster, self._pending(cluster))
+            names = ", ".join(f"{each.name} (the leader)" if each == cluster.leader_member else each.name for each in turns)
+            self._context.print_message(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
+        cost = "for a switchover" if self._options.switchover else "while its leader restarts"
+        self._context.print_message(f"In each cluster, writes pause {cost}. A cluster that is not fit is skipped.")
+        prompt.confirm(f"Restart these servers of {show_count(len(self._due), 'cluster')}, one at a time?")
+
+    # --- the restarts ---
+
+    def run(self) -> CommandOutput:
+        """Restarts the clusters, and warns of each one that is skipped or fails."""
+        context = self._context
+        results = list(self._unfit)
+        context.warn(*(each.line for each in results))
+        scopes = [cluster.scope for cluster in self._due]
+        for number, scope in enumerate(scopes, 1):
+            context.print_message(f"Cluster {number} of {len(scopes)}: {scope}")
+            result = self._take_turn(scope)
+            results.append(result)
+            if result.outcome not in SUCCESSFUL:
+                context.warn(result.line)
+            if result.why_stop is not None and (later := scopes[number:]):
+                context.warn(f"the run has stopped, because {result.why_stop}. Not restarted: {', '.join(later)}.")
+                results += [_skipped(each, result.why_stop) for each in later]
+                break
+        return _render(results)
+
+    def _take_turn(self, scope: str) -> ClusterResult:
+        context = self._context
+        if fleet.is_time_up(context):
+            return _skipped(scope, fleet.TIME_IS_UP)._replace(why_stop=fleet.TIME_IS_UP)
+        try:
+            cluster, members = self._await_fit(scope)
+            return self._restart(cluster, members) if members else ClusterResult(scope, RequestOutcome.ALREADY)
+        except StoreUnreachable as error:
+            return _skipped(scope, error.with_hint)._replace(why_stop="the DCS does not answer")
+        except PgctlError as error:
+            return _skipped(scope, error.with_hint)
+        finally:
+            context.close()  # or the connections of all clusters would add up
+
+    def _await_fit(self, scope: str) -> tuple[Cluster, tuple[Member, ...]]:
+        """Returns the cluster and the turns of its members. Raises RequestRefused if it is not fit.
+
+        What another run causes for a moment does not count, so the cluster is checked again while that makes progress.
+        """
+        context = self._context
+        settings = context.read_keys(scope, journal=False).settings
+        deadline = context.deadline(member_operations.longest_restart(settings, settings.primary_start_timeout))
+        restarted_by_others: set[str] = set()
+        while True:
+            rolling_restart.await_others(context, scope, deadline, restarted_by_others)
+            cluster = context.read_until(scope, context.deadline(settings.ttl), lambda now: not self._switches(now))
+            self._note_failures(cluster)
+            try:
+                return cluster, self._checked_members(cluster, patient=True)
+            except RequestRefused:
+                now = context.read_cluster(scope)
+                if context.clock.now() >= deadline or (
+                    _progress(now) == _progress(cluster) and not restarts.restarting(now)
+                ):
+                    raise
+
+    def _restart(self, cluster: Cluster, members: Sequence[Member]) -> ClusterResult:
+        """Restarts the members, and waits until the cluster serves. Only then may the next cluster follow."""
+        context = self._context
+        scope = cluster.scope
+        context.if_interrupted = (
+            f"A restart that was requested in {scope} is carried out all the same, and no later cluster was restarted. "
+            "Run the command again for the rest."
+        )
+        results: Sequence[MemberResult] = ()
+        try:
+            results = rolling_restart.run(context, cluster, members, self._options)
+            why_stop = _why_stop(context.read_keys(scope, journal=False), results)
+            unseen = None if why_stop else outcome.await_service(context, cluster)
+        except PgctlError as error:
+            why_stop = None
+            unseen = str(error)
+        if unseen is not None:
+            detail = f"the command stopped waiting for its result: {unseen}"
+            return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, results, f"{scope} is not known to serve as before")
+        if failures := [each for each in results if each.outcome not in SUCCESSFUL]:
+            kind = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
+            return ClusterResult(scope, kind, " ".join(map(member_operations.describe, failures)), results, why_stop)
+        if why_stop is not None:
+            return ClusterResult(scope, RequestOutcome.FAILED, why_stop, results, why_stop)
+        has_restarted = any(each.outcome is RequestOutcome.DONE for each in results)
+        return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
+
+    # --- whether a cluster is fit ---
+
+    def _checked_members(self, cluster: Cluster, *, patient: bool) -> tuple[Member, ...]:
+        """Returns the turns of the cluster's members. Raises RequestRefused if it is not fit."""
+        context = self._context
+        if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
+            raise RequestRefused(why)
+        members = rolling_restart.select_members(cluster, self._pending(cluster), self._options)
+        if not members:
+            return ()
+        if why := fleet_restarts.obstacle(cluster) or self._why_held(cluster) or self._why_down(cluster, patient=patient):
+            raise RequestRefused(why)
+        permission.check(context, members, schema.RESTART)
+        # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
+        predicts_switchover = not patient and self._options.switchover and cluster.leader_member in members
+        if predicts_switchover and (
+            why := leader_restart.blocker(context, cluster, member_operations.ask_cluster(context, cluster))
+        ):
+            raise RequestRefused(why)
+        return members
+
+    def _why_down(self, cluster: Cluster, *, patient: bool) -> str | None:
+        """Returns which members are down. A lost host keeps its key for a ttl, so the agents are asked too."""
+        down = {name: f"{name} {why}" for name, why in forecast.unready(self._context, cluster.members, busy=False).items()}
+        stuck = (each for each in cluster.members if each.state in restarts.IN_TRANSITION)
+        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in stuck}
+        down |= restart_risks.down_members(self._context, cluster, patient=patient and not down)
+        return show_list([down[name] for name in sorted(down)]) if down else None
+
+    def _why_held(self, cluster: Cluster) -> str | None:
+        """Returns why another cluster's failed start holds this one back. That one is read again: it may be up by now."""
+        for scope, other in tuple(self._failed.items()):
+            if scope != cluster.scope and fleet_restarts.held_by(cluster, other):
+                now = self._context.store(scope).read(budget=self._context.budget(), journal=False)
+                self._note_failures(now)
+                if why := fleet_restarts.held_by(cluster, now):
+                    return why
+        return None
+
+    def _note_failures(self, cluster: Cluster) -> None:
+        if fleet_restarts.failed_members(cluster):
+            self._failed[cluster.scope] = cluster
+        else:
+            self._failed.pop(cluster.scope, None)
+
+    def _pending(self, cluster: Cluster) -> list[Member]:
+        return [
+            each for each in cluster.members if restarts.is_due(cluster, each) and target.has_role(cluster, each, self._role)
+        ]
+
+    def _is_busy(self, cluster: Cluster) -> bool:
+        return bool(restarts.restarting(cluster)) or self._switches(cluster)
+
+    def _switches(self, cluster: Cluster) -> bool:
+        return bool(cluster.members) and request_conflicts.under_way(cluster, self._context.local_time()) is not None
+
+
+def _progress(cluster: Cluster) -> set[tuple[str, bool, bool]]:
+    """Returns what changes as the members are restarted."""
+    return {(each.name, each.pending_restart, each.state == State.RUNNING) for each in cluster.members}
+
+
+def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
+    """Returns why these results forbid the next cluster. The restart that failed may have been another run's."""
+    if any(each.answer is ApiAnswer.WITHDRAWN for each in results):
+        return f"a restart in {now.scope} was withdrawn"
+    names = [each.member for each in results if rolling_restart.left_down(each)]
+    names += [each.name for each in now.members if restarts.has_failed(each)]
+    return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
+
+
+def _render(results: Sequence[ClusterResult]) -> CommandOutput:
+    value = [
+        {
+            "cluster": each.scope,
+            "result": each.outcome,
+            "detail": each.detail,
+            "members": member_operations.render(each.members).value,
+        }
+        for each in results
+    ]
+    done = sum(each.outcome is RequestOutcome.DONE for each in results)
+    left = sum(each.outcome not in SUCCESSFUL for each in results)
+    total = f"Clusters restarted: {done}" + (f", skipped or failed: {left}." if left else ".")
+    return CommandOutput(
+        (total if done or left else _NOTHING_PENDING,),
+        Table(("Cluster", "Result", "Detail"), tuple((each.scope, each.outcome, each.detail) for each in results)),
+        value,
+        code=member_operations.exit_code([MemberResult(each.scope, each.outcome) for each in results]),
+    )

@@ -1,0 +1,76 @@
+"""The output of `history --all`: the rows that `history` has for each cluster, as one list by time."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.views import events as events_view
+from pgctl.model import event_text
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.model.leader_change import time_of
+from pgctl.primitives.units import show_moment
+
+
+class Row(NamedTuple):
+    at: datetime
+    scope: str
+    for_people: tuple[str, ...]
+    for_tsv: tuple[str, ...]
+    document: Mapping[str, object]
+
+
+def rows(cluster: Cluster, since: datetime | None, *, events: bool) -> Iterator[Row]:
+    """Yields the cluster's changes of leader from `since` on, or with `events` all that it has recorded."""
+    journal = cluster.journal
+    changes = events_view.leader_changes(cluster.history, journal)
+    timed = list(_with_times(changes))
+    if not events:
+        for at, event in timed:
+            if since is None or at >= since:
+                yield Row(at, cluster.scope, *events_view.summary_row(journal, event))
+        return
+    # Patroni writes no events, so its promotions come from /history.
+    promotions = [(at, event) for at, event in timed if _is_from_history(event)]
+    for at, event in (*promotions, *((time_of(event), event) for event in journal.events)):
+        if since is None or at >= since:
+            text = _describe_promotion(event) if _is_from_history(event) else event_text.describe(journal, event)
+            document = {**event_text.document(journal, event), "text": text}
+            yield Row(
+                at, cluster.scope, (event_text.show_time(event), event.what, text), events_view.tsv_row(event), document
+            )
+
+
+def _with_times(changes: Sequence[Event]) -> Iterator[tuple[datetime, Event]]:
+    """Pairs each change with its time. One that has none in /history follows the change before it."""
+    at = datetime.min.replace(tzinfo=UTC)
+    for event in changes:
+        at = time_of(event) if time_of(event).year > 1 else at
+        yield at, event
+
+
+def _is_from_history(event: Event) -> bool:
+    return event.what == "promotion" and not event.member
+
+
+def _describe_promotion(event: Event) -> str:
+    return f"{event.target or 'A member'} was promoted, and began timeline {event.timeline}."
+
+
+def render(unsorted: Iterable[Row], since: datetime | None, limit: int | None, *, events: bool) -> CommandOutput:
+    """Returns the newest `limit` rows, the newest last."""
+    selected = sorted(unsorted, key=lambda row: row.at)[-(limit or 0) :]
+    cells = tuple((row.scope, *row.for_people) for row in selected)
+    pretty: tuple[Table | str, ...]
+    if not selected:
+        period = f" since {show_moment(since)}" if since else ""
+        pretty = (f"No {'event' if events else 'change of leader'} is recorded{period}.",)
+    elif events:
+        width = max(len(row.scope) for row in selected)
+        pretty = tuple(f"{at}  {scope:<{width}}  {what:<12} {text}" for scope, at, what, text in cells)
+    else:
+        pretty = (Table(("Cluster", *events_view.SUMMARY), cells, frozenset({1}), narrow=Narrow(prose=3)),)
+    columns = events_view.COLUMNS if events else events_view.SUMMARY_TSV
+    table = Table(("Cluster", *columns), tuple((row.scope, *row.for_tsv) for row in selected))
+    return CommandOutput(pretty, table, [{"cluster": row.scope, **row.document} for row in selected])

@@ -1,0 +1,324 @@
+"""`--all` and `--match`: `status`, `list`, `history` and `restart --pending` for every cluster in the DCS."""
+
+import json
+import socket
+import threading
+from functools import partial
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from pgctl.cli import fleet as fleet_reader
+from pgctl.cli.context import CommandContext, GlobalOptions
+from pgctl.cli.operations import outcome
+from pgctl.cli.program import cli
+from pgctl.rest.client import MemberClient
+from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, interrupt
+
+CRON = ("restart", "--pending", "--all", "--force")
+HUGE = {"huge_pages": {"old_value": "try", "new_value": "on"}}
+BUFFERS = {"shared_buffers": {"old_value": "1GB", "new_value": "2GB"}}
+FALLEN_BACK = {"failed_start": {"parameters": HUGE, "reason": "no memory"}}
+
+
+class NamedCluster(FakeCluster):
+    """This is one of several clusters in a DCS. Its members add their restarts to `restarted`."""
+
+    def __init__(self, directory, scope, restarted):
+        super().__init__(directory)
+        self.scope = scope
+        self.store = self.open(scope)
+        self.restarted = restarted
+        self.create()
+
+    def member(self, name, role=None, **fields):
+        super().member(name, "primary" if name == "a" else "replica", conn_url="postgres://127.0.0.1:9/postgres", **fields)
+        answers = self.agent(name).answers
+        answers["GET", "/patroni"][1]["patroni"]["scope"] = self.scope
+        answers["POST", "/restart"] = partial(self.restart, name)
+
+    def restart(self, name, _body):
+        if not self.get(f"members/{name}").get("pending_restart"):
+            return 503, "restart conditions are not satisfied"
+        self.restarted.append(f"{self.scope}/{name}")
+        self.member(name)
+        return 200, "restarted successfully"
+
+    def pend(self, reasons):
+        for name in "abc":
+            self.member(name, pending_restart=True, pending_restart_reason=reasons)
+
+    def die(self):
+        for key in ("leader", "members/a", "members/b", "members/c"):
+            self.store.delete(key, budget=BUDGET)
+
+    def refuse(self):
+        for agent in self.agents.values():
+            agent.answers["GET", "/patroni"] = (401, "no auth header received")
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    restarted = []
+    clusters = [NamedCluster(tmp_path, scope, restarted) for scope in ("app-1", "app-2", "shop")]
+    yield clusters
+    for each in clusters:
+        each.close()
+
+
+@pytest.fixture
+def pending(fleet):
+    for each in fleet:
+        each.pend(HUGE)
+    return fleet
+
+
+def turns(*scopes):
+    return [f"{scope}/{name}" for scope in scopes for name in "bca"]
+
+
+def document(cluster, *words):
+    return json.loads(cluster.run(*words, "-f", "json").stdout)
+
+
+# --- choosing clusters ---
+
+COMMANDS = [("list",), ("list", "--check"), ("status",), ("history",), ("restart", "--pending", "--dry-run")]
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_every_command_chooses_by_the_same_patterns(pending, command):
+    first = pending[0]
+
+    def chosen(*words):
+        return {row["cluster"] for row in first.rows(*command, *words)}
+
+    assert chosen("--all") == {"app-1", "app-2", "shop"}
+    assert chosen("--match", "app-*") == {"app-1", "app-2"}
+    assert chosen("--all", "--match", "*-[2-9]", "--match", "shop") == {"app-2", "shop"}
+    mistyped = first.run(*command, "--match", "app-*", "--match", "shopp")
+    assert (mistyped.exit_code, mistyped.stdout) == (1, "") and 'no cluster matches "shopp"' in mistyped.stderr
+    assert first.run(*command, "--match", "app-1", "app-2").exit_code == 2
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_cluster_that_the_dcs_hides_is_named_beside_the_others(pending, command, monkeypatch):
+    kind = type(pending[0].store)
+    snapshot = kind.snapshot
+    monkeypatch.setattr(kind, "snapshot", lambda self, budget: snapshot(self, budget=budget)._replace(denied={"vault"}))
+    result = pending[0].run(*command, "--all")
+    assert result.exit_code == (0 if command == ("list",) else 1) and "shop" in result.stdout
+    assert any("vault" in line and "does not let this login read" in line for line in result.output.splitlines())
+
+
+@pytest.mark.parametrize("command", [("list",), ("history",), ("restart", "--pending", "--force")])
+def test_the_link_patronictl_changes_nothing(fleet, command):
+    fleet[0].die()
+    words = (*command, "--match", "app-*")
+    linked = CliRunner().invoke(cli, ["-c", str(fleet[0].config), *words], prog_name="patronictl")
+    assert linked.output == fleet[0].run(*words).output != ""
+
+
+def test_a_long_survey_reads_the_keys_again(fleet, monkeypatch):
+    monkeypatch.setattr(fleet_reader, "CURRENT_FOR", 0.0)
+    context = CommandContext()
+    context.options = GlobalOptions(str(fleet[0].config))
+    entries = fleet_reader.read(context, (), to_judge=True)
+    next(entries)
+    fleet[1].put("leader", "b")
+    assert next(entries).cluster.leader_name == "b"
+    context.options = context.options._replace(timeout=0.001)
+    assert list(entries) == [("shop", fleet_reader.TIME_IS_UP)]
+
+
+# --- status and list ---
+
+
+def test_status_has_the_verdict_of_each_cluster_and_the_worst_first(fleet):
+    first, second, shop = fleet
+    assert first.run("status", "--all").exit_code == 0
+    first.put("config", {"pause": True})
+    second.refuse()
+    shop.die()
+    alone = [document(first, "status", scope) for scope in ("shop", "app-2", "app-1")]
+    assert [each["level"] for each in alone] == ["down", "unknown", "degraded"]
+    assert document(first, "status", "--all") == alone == yaml.safe_load(first.run("status", "-a", "-f", "yaml").stdout)
+    rows = [line.split("\t") for line in first.run("status", "--all", "-f", "tsv").stdout.splitlines()[1:]]
+    assert rows == [[each["cluster"], each["level"], "false", each["failover"]["text"], each["summary"]] for each in alone]
+    result = first.run("status", "--all")
+    assert result.exit_code == 1 and "3 clusters: 1 down, 1 unknown, 1 degraded. Ready for a failover: 0." in result.stdout
+    assert [line.split("|")[3].strip() for line in result.stdout.splitlines()[3:6]] == ["not possible", "unknown", "off"]
+    plugin = first.run("status", "--all", "--nagios")
+    assert plugin.exit_code == 2 and plugin.stdout.startswith("CRITICAL - 3 clusters") and "shop is down." in plugin.stdout
+
+
+def test_no_cluster_waits_for_another(fleet):
+    all_are_asked = threading.Barrier(len(fleet), timeout=60)
+
+    def answer_with_the_others(reply, _body):
+        all_are_asked.wait()
+        return reply
+
+    for each in fleet:
+        answers = each.agent("a").answers
+        answers["GET", "/patroni"] = partial(answer_with_the_others, answers["GET", "/patroni"])
+    assert [each["level"] for each in fleet[0].rows("status", "--all")] == ["healthy"] * 3
+
+
+def test_the_server_of_an_agent_that_hangs_is_tried_meanwhile(fleet, monkeypatch):
+    shop = fleet[2]
+    monkeypatch.setattr(MemberClient, "listens", lambda *_: threading.current_thread().name == "server")
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        shop.member("a", api_url=f"http://127.0.0.1:{hanging.getsockname()[1]}/patroni")
+        worst = document(shop, "status", "--all")[0]
+    assert worst["writes"] == {"work": True, "why": "the agent of a is unreachable, and its server answers"}
+
+
+def test_list_shows_pending_restarts(fleet):
+    shop = fleet[2]
+    shop.member("c", pending_restart=True)
+    assert [(row["cluster"], row["pending_restart"]) for row in shop.rows("list", "--all")[:2]] == [
+        ("shop", ["c"]),
+        ("app-1", []),
+    ]
+    text = shop.run("list", "--all").stdout
+    assert "Pending restart" in text and text.endswith("with pending restarts: 1\n")
+
+
+# --- history ---
+
+
+@pytest.mark.parametrize("words", [(), ("--events",)])
+def test_history_is_one_list_by_time(fleet, words):
+    first, second, shop = fleet
+    first.put(
+        "history", [[1, 1, "", "2020-01-01T00:00:00+00:00", "b"], [2, 2, "", "2020-01-03T05:00:00+00:00", "a"], [3, 3, ""]]
+    )
+    second.put("history", [[1, 1, "", "2020-01-03T06:00:00+02:00", "a"]])
+    shop.put("history", [[1, 1, "", "2020-01-04T00:00:00+00:00", "a"]])
+    event = {"at": "2020-01-04T00:00:00+00:00", "what": "promotion", "member": "a", "timeline": 2}
+    shop.put("events", {"seen": {"leader": "a"}, "events": [event]})
+
+    def listed(*more):
+        return [(row["cluster"], row["timeline"]) for row in first.rows("history", "--all", *words, *more)]
+
+    assert listed("--since", "2020-01-02") == [("app-2", 2), ("app-1", 3), ("app-1", 4), ("shop", 2)]
+    assert listed("-n", "1") == [("shop", 2)]
+    assert "is recorded since" in first.run("history", "--all", *words, "--since", "1h").stdout
+
+
+def test_history_names_what_may_be_missing(fleet):
+    fleet[0].put("history", "garbage")
+    fleet[1].die()
+    result = fleet[0].run("history", "--all")
+    assert result.exit_code == 1 and "shop" in result.stdout
+    assert 'app-1: the key "history"' in result.stderr and "app-2: there is no leader" in result.stderr
+
+
+# --- restart ---
+
+
+def test_cron_restarts_one_cluster_after_another_in_silence(pending):
+    for _ in range(2):
+        result = pending[0].run(*CRON)
+        assert (result.exit_code, result.output, pending[0].restarted) == (0, "", turns("app-1", "app-2", "shop"))
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        (),
+        ("--pending", "--insist"),
+        ("--pending", "--any"),
+        ("--pending", "--scheduled", "+1h"),
+        ("--pending", "--match", ""),
+    ],
+)
+def test_wrong_usage_restarts_nothing(pending, words):
+    assert (pending[0].run("restart", "--all", "--force", *words).exit_code, pending[0].restarted) == (2, [])
+
+
+def test_one_question_is_asked_for_all(pending):
+    first = pending[0]
+    declined = first.run("restart", "--pending", "--all", input="n\n")
+    assert (declined.exit_code, first.restarted) == (1, []) and "shop: b, c, a (the leader)" in declined.stdout
+    result = first.run("restart", "--pending", "--all", "--role", "replica", input="y\n")
+    assert "Cluster 3 of 3: shop" in result.stdout and result.stdout.endswith("Clusters restarted: 3.\n")
+    assert first.restarted == [turn for turn in turns("app-1", "app-2", "shop") if not turn.endswith("/a")]
+
+
+UNFIT = {
+    "there is no leader": NamedCluster.die,
+    "would refuse the request": NamedCluster.refuse,
+    "maintenance mode": lambda cluster: cluster.put("config", {"pause": True}),
+    "c is unreachable": lambda cluster: cluster.agent("c").close(),
+    'the key "members/c"': lambda cluster: cluster.put("members/c", "garbage"),
+}
+
+
+@pytest.mark.parametrize("why", UNFIT)
+def test_an_unfit_cluster_is_skipped_and_named(pending, why):
+    first = pending[0]
+    UNFIT[why](first)
+    plan = first.run(*CRON, "--dry-run")
+    assert (plan.exit_code, first.restarted) == (1, []) and why in plan.stdout and "2 clusters would be" in plan.stdout
+    result = first.run(*CRON)
+    (line,) = result.output.splitlines()
+    assert line.startswith("warning: app-1 is skipped: ") and why in line
+    assert (result.exit_code, first.restarted) == (1, turns("app-2", "shop"))
+
+
+@pytest.mark.parametrize("afterwards", [{"state": "start failed"}, {"state": "starting"}, {"pgctl": FALLEN_BACK}])
+def test_a_failed_start_stops_the_run_and_no_later_run_tries_that_value(pending, afterwards):
+    first, _, shop = pending
+    shop.pend(BUFFERS)
+    first.agent("b").answers["POST", "/restart"] = lambda _: first.member("b", **afterwards) or (503, "restart failed")
+    result = first.run(*CRON, "-f", "json")
+    assert (result.exit_code, first.restarted) == (1, []) and "Not restarted: app-2, shop." in result.stderr
+    assert [each["result"] for each in json.loads(result.stdout)] == ["failed", "not tried", "not tried"]
+    again = first.run(*CRON)
+    assert (again.exit_code, first.restarted) == (1, turns("shop"))
+    assert "app-2 is skipped: b of app-1 " in again.stderr and "the same value of huge_pages is pending" in again.stderr
+
+
+def test_a_change_that_is_not_named_may_be_the_one_that_failed(fleet):
+    first, _, shop = fleet
+    first.pend({})
+    shop.pend({})
+    shop.member("b", state="start failed")
+    assert "the same change may be pending" in first.run(*CRON).stderr and first.restarted == []
+
+
+def test_a_server_that_fails_for_another_reason_holds_up_no_other_cluster(fleet):
+    first, _, shop = fleet
+    first.member("b", state="start failed")
+    shop.pend({})
+    assert "b does not start" in first.run(*CRON).stderr and first.restarted == turns("shop")
+
+
+def test_a_standby_that_does_not_stream_again_stops_the_run(pending, monkeypatch):
+    first = pending[0]
+    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+    first.agent("b").answers["POST", "/restart"] = lambda _: (
+        first.member("b", replication_state="in archive recovery") or (200, "")
+    )
+    result = first.run(*CRON)
+    assert "b does not stream" in result.stderr and "Not restarted: app-2, shop." in result.stderr
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_run_waits_for_the_last_restart_of_another_one(fleet, while_waiting, has_failed):
+    first, second, _ = fleet
+    first.member("a", state="restarting")
+    second.pend(HUGE)
+    while_waiting(lambda: (first.restarted.append("other"), first.member("a", pgctl=FALLEN_BACK if has_failed else {})))
+    result = first.run(*CRON)
+    assert (result.exit_code, first.restarted) == ((1, ["other"]) if has_failed else (0, ["other", *turns("app-2")]))
+
+
+def test_ctrl_c_says_where_the_run_was(pending):
+    second = pending[1]
+    second.agent("b").answers["POST", "/restart"] = lambda _: interrupt() or (200, "restarted successfully")
+    result = second.run(*CRON)
+    assert (result.exit_code, second.restarted) == (1, turns("app-1")) and "requested in app-2" in result.stderr
