@@ -19,7 +19,7 @@ from pathlib import Path
 from tests.docs.pages import DOCS
 
 PAGE = DOCS / "guide/quick-start.md"
-_COMMAND = re.compile(r'^(\$ (.*?)(?: +# until "(.*)")?\n)(?:(?!\$ |```).*\n)*', re.MULTILINE)
+COMMAND = re.compile(r'^(\$ (.*?)(?: +# until "(.*)")?\n)(?:(?!\$ |```).*\n)*', re.MULTILINE)
 _PATIENCE = 60.0
 
 
@@ -75,7 +75,7 @@ def demo(place: Path) -> Iterator[Shell]:
 
 def played(shell: Shell) -> str:
     """The page with this run's output below each command."""
-    return _COMMAND.sub(lambda found: found[1] + shell.output(found[2], found[3]), PAGE.read_text())
+    return COMMAND.sub(lambda found: found[1] + shell.output(found[2], found[3]), PAGE.read_text())
 
 
 if __name__ == "__main__":
