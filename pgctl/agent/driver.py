@@ -29,6 +29,7 @@ from pgctl.ha.types.effects import (
     AskPeers,
     CancelJob,
     EffectOutcome,
+    EndPromise,
     EndReplayBlockers,
     ExtendLease,
     FindMissingWal,
@@ -53,6 +54,7 @@ from pgctl.ha.types.effects import (
     RemoveReplacedData,
     Request,
     RequestCheckpoint,
+    Resign,
     RunCallback,
     SetSlots,
     StartJob,
@@ -81,6 +83,7 @@ CALLBACK_WITHIN = 3.0
 _WAL_POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _SMALLEST_BUDGET = 0.5
 """A request gets this many seconds even when the cycle's time is used up, or a twentieth of the TTL if that is less."""
+_HURRIED_READ = Seconds(0.2)
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
 _REPEATED: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
@@ -98,6 +101,8 @@ _WITHOUT_LANE = (
     CancelJob,
     MoveFence,
     ExtendLease,
+    Resign,
+    EndPromise,
     Quit,
     RefuseRequest,
     RemoveReplacedData,
@@ -240,8 +245,8 @@ class Driver:
         """Calls the service that carries out the request, in the present thread, and returns its answer."""
         services = self._services
         match request:
-            case ReadCluster():
-                return self._read_cluster()
+            case ReadCluster(hurried):
+                return self._read_cluster(_HURRIED_READ if hurried else self._dcs_read_budget())
             case ReadServer():
                 state = self._read_server()
                 probe = services.prober.attend(state, self.settings, services.jobs.running)
@@ -286,6 +291,10 @@ class Driver:
                 return leadership.move_fence(services, self.settings, armed=armed)
             case ExtendLease():
                 return leadership.extend_without_store(services, request, self.settings)
+            case Resign():
+                services.lease.give_up()
+            case EndPromise(promise):
+                return leadership.end_promise(services, promise)
             case Quit(reason):
                 self.quit_reason = reason
             case WriteConf(conf):
@@ -333,9 +342,8 @@ class Driver:
 
     # --- readings -----------------------------------------------------------------------------------------------------
 
-    def _read_cluster(self) -> Cluster | Unreadable:
+    def _read_cluster(self, budget: Seconds) -> Cluster | Unreadable:
         """Reads the DCS, adopts the cluster's settings, and ends this member's leadership if its lock is gone."""
-        budget = self._dcs_read_budget()
         try:
             cluster = self._run_in_lane(_STORE, partial(self._services.store.read, budget=budget), budget)
         except StoreUnreachable as error:

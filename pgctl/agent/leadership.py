@@ -27,6 +27,7 @@ from pgctl.ha.types.view import Lease
 from pgctl.model import failsafe
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Leader
+from pgctl.model.failsafe import Promise
 from pgctl.model.member import Member
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
@@ -198,6 +199,7 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
     calls = [ApiCall.of(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
     accepted = []
     refused = []
+    offers = []
     for result in services.client.call_all(calls, budget=budget):
         name = result.call.name
         response = result.response
@@ -205,9 +207,10 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
             refused.append((name, result.problem))
         elif response.status == 200 and response.text == schema.ACCEPTED:
             accepted.append((name, json_values.position(response.headers.get(schema.POSITION))))
+            offers.append(failsafe.read_offer(name, response.headers.get(schema.OFFER)))
         else:
             refused.append((name, response.text[:100].strip() or f"status {response.status}"))
-    return FailsafeAnswers(sent_at, tuple(accepted), tuple(refused))
+    return FailsafeAnswers(sent_at, tuple(accepted), tuple(refused), tuple(filter(None, offers)))
 
 
 def extend_without_store(services: Services, request: ExtendLease, settings: Settings) -> Answer:
@@ -222,3 +225,10 @@ def extend_without_store(services: Services, request: ExtendLease, settings: Set
         log.warning("the DCS cannot be reached: this member stays the leader, because every other member has agreed")
     services.fence.move(lease.deadline, Seconds(fence_margin))
     return APPLIED
+
+
+def end_promise(services: Services, promise: Promise) -> Answer:
+    """Ends this member's promise to a leader that has resigned."""
+    if services.promise.release(promise, services.clock.now()):
+        return APPLIED
+    return Answer(EffectOutcome.REJECTED, "this member has made another promise meanwhile")

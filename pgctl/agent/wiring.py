@@ -64,7 +64,7 @@ from pgctl.primitives.errors import (
     explained,
 )
 from pgctl.primitives.threads import Pool
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Seconds, parse_bool
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 
@@ -390,6 +390,7 @@ def host_of(configuration: Configuration) -> MemberConfig:
         port=postgres.port,
         memory=machine.memory(),
         dcs=configuration.store.kind,
+        registers_service=bool(parse_bool(configuration.store.options.get("register_service"))),
         two_passwords=bool(postgres.replication.previous_password),
         warnings=tuple(filter(None, (configuration.rest.warning,))),
     )

@@ -36,6 +36,7 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, ShowView, View
 from pgctl.model.cluster import Cluster
+from pgctl.model.failsafe import HandoverReport
 from pgctl.model.server import ServerState
 
 Cycle = Generator[Request[Any], Any, "CycleResult"]
@@ -81,7 +82,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
 
 def _read_cluster_and_server(view: View) -> _Reading:
     """Reads the DCS and the server, which every cycle needs."""
-    cluster: Cluster | Unreadable = yield ReadCluster()
+    cluster: Cluster | Unreadable = yield ReadCluster(hurried=view.lease.held and view.recall(HandoverReport).is_under_way)
     server: ServerState = yield ReadServer()
     if view.running is not None and not view.busy:
         # The job may have taken the server since this cycle began, and then a stopped server has not crashed.

@@ -6,7 +6,7 @@ from pgctl.ha import early_loss, vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, giving_way, preferred, serving, switchover, vote
+from pgctl.ha.failover import candidates, crash_recovery, failsafe, giving_way, preferred, serving, switchover, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -50,7 +50,7 @@ def _peers(view: View) -> AskPeers | None:
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not membership.is_leading(last)
         may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
-        unheard = not (heard or may_write)
+        unheard = not (heard or may_write or failsafe.leader_to_hear(view))
         if former and unheard:
             grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
             return AskPeers(candidates.electorate(view), frozenset({former}), grace=grace)

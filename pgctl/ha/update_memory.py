@@ -5,7 +5,7 @@ from typing import Any
 
 from pgctl.ha import early_loss, irreversible, retries, superseded, vacancy
 from pgctl.ha.facts import creation
-from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
+from pgctl.ha.failover import crash_recovery, failsafe, failsafe_handover, preferred, request, serving
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical, lost, wanted
@@ -32,6 +32,7 @@ OBSERVERS: tuple[Observer, ...] = (
     serving.observe,
     exhaustion.observe,
     failsafe.observe,
+    failsafe_handover.observe,
     host_loss.observe,
     request.observe,
     request.observe_handover,

@@ -7,11 +7,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_assessment, hazards, membership, replay, states
-from pgctl.model.cluster import Cluster
+from pgctl.model import data_assessment, hazards, membership, replay, states, sync_eligibility
+from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.data_assessment import Assessment, DataState
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member, State
+from pgctl.model.member import Member, MemberName, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
 from pgctl.primitives.units import show_bytes
@@ -201,6 +201,17 @@ def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: Fa
     return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
 
 
+def led_by(cluster: Cluster, name: str) -> Cluster:
+    """Returns the cluster as if that member held the leader lock."""
+    return cluster._replace(leader=Leader(MemberName(name), Revision(0)))
+
+
+def with_failsafe_leader(cluster: Cluster, statuses: Iterable[PeerStatus]) -> Cluster:
+    """Returns the cluster with the leader whose lock has expired, if one answers that it continues in failsafe mode."""
+    leader = next((status for status in statuses if status.primary and status.failsafe), None)
+    return led_by(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
+
+
 def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the answers of all members except the leader. A member that gave none counts as unreachable."""
     others = (member.name for member in cluster.members if member.name != cluster.leader_name)
@@ -251,7 +262,9 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
         yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
     if member.dcs_unseen_for > cluster.settings.ttl:
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
-    if member.failsafe and not election.promises_over:
+    if (leader := _leader_in_failsafe_mode(election)) is not None:
+        yield from _of_failsafe_handover(election, leader, member)
+    elif member.failsafe and not election.promises_over:
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
     if member.primary:
         yield Blocker(Reason.IS_PRIMARY, "is not a standby")
@@ -259,6 +272,25 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
         yield Blocker(
             Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
         )
+
+
+def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
+    """Returns the leader if it is asked to hand over while it lacks the DCS (`ha.failover.failsafe_handover`)."""
+    leader = election.leader
+    return leader if election.request is not None and leader is not None and leader.failsafe else None
+
+
+def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields what keeps that leader from handing over to the member. Without the DCS it cannot follow the new primary."""
+    cluster = election.cluster
+    if not leader.knows_failsafe_handover or not member.knows_failsafe_handover:
+        text = f"has promised {leader.name} not to take over in failsafe mode, which ends only when that agent is stopped"
+        yield Blocker(Reason.PROMISED, text)
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    others = (each for each in cluster.members if each.name not in (leader.name, member.name))
+    has_standby = any(each.state == State.RUNNING and sync_eligibility.may_be_synchronous(each) for each in others)
+    if is_strict and not has_standby and not _accepts_losses(election):
+        yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
 
 
 def _of_replication(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
@@ -280,7 +312,8 @@ def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Ite
     """Yields the blockers that only a manual failover overrides."""
     cluster = election.cluster
     settings = cluster.settings
-    counts_as_listed = election.made_synchronous or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
+    is_vouched_for = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
+    counts_as_listed = is_vouched_for or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
     # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
     must_be_listed = _is_led(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:

@@ -6,6 +6,7 @@ which has read another TTL promises for long enough; Patroni ignores the key.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
@@ -36,6 +37,10 @@ class Promise:
 
     until: Instant
     ping: Ping | None = None
+    to_others_until: Instant = Instant(0)
+    """Until then the member may also be bound to another leader than the sender of `ping`."""
+    released: bool = False
+    """The sender of `ping` has resigned, which has brought `until` forward."""
 
     def end(self, settings: Settings) -> Instant:
         if self.ping is not None:
@@ -45,6 +50,40 @@ class Promise:
     def unknown_for(self, settings: Settings, now: Instant) -> float:
         """Seconds for which this member may not take over, because it does not remember its promises."""
         return max(0.0, self.end(settings) - now) if self.ping is None else 0.0
+
+
+class Offer(NamedTuple):
+    """With this a member tells a leader in failsafe mode that `/failover` asks it to take over, and that it can."""
+
+    candidate: str
+    request: int
+    """This is the revision of `/failover`."""
+    accepts_losses: bool = False
+
+
+class HandoverReport(NamedTuple):
+    """A leader in failsafe mode reports what has become of the last offer that it acted on. `request` is 0 before any."""
+
+    request: int = 0
+    resigned: bool = False
+    failure: str = ""
+
+    @property
+    def is_under_way(self) -> bool:
+        return bool(self.request) and not self.resigned and not self.failure
+
+
+def write_offer(offer: Offer) -> str:
+    """Returns the value of the header that carries an offer."""
+    return f"{'failover' if offer.accepts_losses else 'switchover'} {offer.request}"
+
+
+def read_offer(candidate: str, header: str | None) -> Offer | None:
+    """Returns the offer in that member's header, or None if there is none."""
+    kind, _, revision = (header or "").partition(" ")
+    if kind not in ("switchover", "failover") or not revision.isdecimal():
+        return None
+    return Offer(candidate, int(revision), accepts_losses=kind == "failover")
 
 
 def write(ping: Ping) -> dict[str, object]:

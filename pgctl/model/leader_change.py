@@ -40,7 +40,7 @@ _STOP_REASONS = {
     "lame.03": "its data might have been stale",
     "race.15": "another member had been promoted meanwhile",
     "race.17 standby_lead.20": "the cluster became a standby cluster",
-    "lead.70 paused.60": "another member was asked to take over",
+    "lead.70 paused.60 cut.11": "another member was asked to take over",
     "lead.55": "the cluster was moving {why}",
     "upgrade.07": "it needed a new timeline to follow the upgraded primary",
 }

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.failsafe import HandoverReport
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, ScheduledRestart
@@ -94,6 +95,7 @@ class MemberReport(NamedTuple):
     next_record_end: Lsn | None = None
     last_promotion: History | None = None
     unbound: bool | None = None
+    failsafe_handover: HandoverReport | None = None
     replay_delayed: bool | None = None
     checkpointer_busy: bool | None = None
     replay_hangs: bool | None = None

@@ -102,3 +102,13 @@ def with_silent(cluster: Cluster) -> tuple[Member, ...]:
         for name, url in silent(cluster).items()
     )
     return (*cluster.members, *unseen)
+
+
+def possible_failsafe_leaders(cluster: Cluster) -> tuple[Member, ...]:
+    """Returns the members that may be the leader in failsafe mode although the leader lock has expired.
+
+    Such a leader's key has expired too, except on Kubernetes.
+    """
+    if cluster.leader is not None or not cluster.settings.failsafe_mode:
+        return ()
+    return tuple(each for each in with_silent(cluster) if each.api_url and (each.state == SILENT or is_leading(each)))

@@ -78,6 +78,8 @@ class PeerStatus:
     """Seconds until the promises have ended that it may have made before its host booted."""
     failsafe: bool = False
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
+    knows_failsafe_handover: bool = False
+    """Its agent can take part in a switchover from a leader in failsafe mode. Patroni and earlier releases cannot."""
     live: bool = True
     """Its positions were queried for this answer, as Patroni's always are."""
     patroni: bool = False

@@ -58,6 +58,8 @@ ACCEPTED: Final = "Accepted"
 """The only answer to `POST /failsafe` that means consent."""
 POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
+OFFER: Final = "pgctl-offer"
+"""The header of that answer with the member's offer to take over."""
 
 FAILURE: Final = "pgctl-error"
 """The header that has an error's `message`, `detail` and `hint` as JSON. The body has them as one line, for all clients."""
@@ -132,6 +134,7 @@ def status_of(name: str, report: MemberReport, date: str = "") -> PeerStatus:
         may_lead_in=report.may_lead_in_s or 0.0,
         up_to_date=is_patroni or bool(report.cluster_unlocked or report.current_lsn),
         failsafe=bool(report.failsafe_mode_is_active),
+        knows_failsafe_handover=report.failsafe_handover is not None,
         live=is_patroni,
         patroni=is_patroni,
         identifier=report.database_system_identifier or "",

@@ -15,6 +15,8 @@ class Proxy:
         """Seconds by which each piece is late, in each direction."""
         self.deaf = False
         """Requests arrive; what the server answers is lost, and the connection stays open."""
+        self.refuses = False
+        """New connections are closed at once."""
         self.sent: list[bytearray] | None = None
         """If it is a list, it gets what clients send on each new connection."""
         self._target = target
@@ -43,6 +45,9 @@ class Proxy:
         with contextlib.suppress(OSError):  # closed
             while True:
                 near, _ = self._listener.accept()
+                if self.refuses:
+                    near.close()
+                    continue
                 try:
                     far = socket.create_connection(("127.0.0.1", self._target))
                 except OSError:

@@ -45,14 +45,14 @@ class PromiseFile:
     def save(self, promise: Promise) -> None:
         node = self._node
         self._kept = promise
-        if promise.ping.name:
+        if promise.ping.name and not promise.released:
             node.world.note(Promised(node.world.now, node.name, node.clock.true(promise.until), promise.ping.name))
 
 
 def configuration(node: Any) -> Configuration:
     return Configuration(
         AgentSection(node.name, node.scope, tags=node.tags, site=node.world.record.sites.get(node.name)),
-        StoreSection("etcd3"),
+        StoreSection("etcd3", options={"register_service": node.world.record.register_service}),
         RestSection("localhost", connect_address=f"{node.name}:8008"),
         CtlSection(),
         PostgresSection("", connect_address=f"{node.name}:5432"),

@@ -92,6 +92,8 @@ class Plan:
     sites: tuple[tuple[str, str], ...] = ()
     """Each of these members is in that site."""
     failover_on_crash: bool = False
+    register_service: bool = False
+    """The agents act as if clients found the primary through Consul's catalog."""
     questions: int = 0
     """So often during the acts, and then once at the end, all commands are run from a drawn place and judged."""
 

@@ -31,6 +31,7 @@ from tests.sim.record import (
     KeyReleased,
     KeyRequested,
     PointOfNoReturn,
+    Resigned,
 )
 from tests.sim.record_agents import (
     DataGivenUp,
@@ -158,6 +159,8 @@ class Observer:
                 self._starts(job)
             case effects.MoveFence(armed=False) if self._agent.settings.pause:
                 world.note(GuardsReleased(world.now, name, True))
+            case effects.Resign():
+                world.note(Resigned(world.now, name, self._node.server.writable))
             case effects.ExtendLease(deadline) if applied:
                 until = self._node.clock.true(min(deadline, self._agent.services.lease.read().deadline))
                 world.note(FailsafeExtended(world.now, name, until, world.named_in_failsafe()))

@@ -127,13 +127,18 @@ class Operator:
 
         Without a leader it would be a failover.
         """
-        leader = self.leader
+        leader = self.leader or self._failsafe_leader()
         if leader is None:
             return False
         site = None if act.number == BY_NAME else self._world.record.sites.get(node.name)
         candidate = None if site or node.name == leader else node.name
         self._ask_for(act, FailoverRequest(leader, candidate, at, site=site))
         return True
+
+    def _failsafe_leader(self) -> str | None:
+        """Returns the primary that continues without the leader lock."""
+        named = self._admin.read(budget=SOON).failsafe_members
+        return next((name for name, node in self._nodes.items() if name in named and node.server.writable), None)
 
     def _upgrade(self, way: str = IN_PLACE, *, keep: bool = False) -> bool:
         node = self._nodes.get(self.leader or "")

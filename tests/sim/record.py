@@ -290,6 +290,15 @@ class Promised:
 
 
 @dataclass(frozen=True, slots=True)
+class Resigned:
+    """A leader in failsafe mode gave up its lease. `writable` is what its server was then."""
+
+    at: float
+    member: str
+    writable: bool
+
+
+@dataclass(frozen=True, slots=True)
 class KeyRequested:
     """A member asked for the leader key, or for its transfer to its present lease.
 
@@ -333,6 +342,7 @@ Event = (
     AgentEvent
     | Reachable
     | Promised
+    | Resigned
     | KeyRequested
     | FailsafeSet
     | FailsafeExtended
@@ -377,6 +387,7 @@ class Record:
     """Modes whose settings are in force as well."""
     nosync: frozenset[str] = frozenset()
     sites: dict[str, str] = field(default_factory=dict)
+    register_service: bool = False
     commits: dict[int, tuple[float, str]] = field(default_factory=dict)
     """Each commit's record, acknowledged or not → when and where it was written."""
     journals: list[tuple[float, Journal, History]] = field(default_factory=list)

@@ -20,6 +20,7 @@ TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_
 FIRST_WITH_SITES = 1000
 """Earlier seeds have neither sites nor batch jobs, because tests rely on what they play."""
 FIRST_WITH_RESTARTS = 2000
+FIRST_WITH_LEADER_ALONE = 2_000_000
 QUESTIONS = 4
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True)
@@ -75,8 +76,24 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
     if mode is Mode.SWARM:
-        return replace(with_scheduled_restart(seed, busy(seed, in_sites(seed, draw(seed, more)))), questions=QUESTIONS)
+        drawn = with_leader_alone(seed, draw(seed, more))
+        return replace(with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn))), questions=QUESTIONS)
     return generators.draw(seed, mode, more=more)
+
+
+def with_leader_alone(seed: int, plan: Plan) -> Plan:
+    """In one history of eight only the leader loses the DCS in failsafe mode. It is to hand over close to another act."""
+    if seed < FIRST_WITH_LEADER_ALONE or seed % 8 != 1:
+        return plan
+    rng = random.Random(f"alone {seed}")
+    ttl = min(plan.ttl, SETUP_TTL)
+    asked_at = max(3 * ttl, plan.acts[0].at - rng.uniform(0, 5))
+    cut = Act(asked_at - rng.uniform(1.0, 1.6) * ttl, "cut store", LEADER, rng.uniform(1.5, 4) * ttl)
+    kind = rng.choice(("switchover", "switchover", "failover", None))
+    request = (Act(asked_at, kind, rng.choice((SYNCHRONOUS, OTHER))),) if kind else ()
+    others = (act if act.at > asked_at else replace(act, at=asked_at + rng.uniform(0, 5)) for act in plan.acts)
+    acts = tuple(sorted((cut, *request, *others), key=lambda act: act.at))
+    return replace(plan, ttl=ttl, acts=acts, beside=tuple(sorted({*plan.beside, Mode.FAILSAFE})), register_service=not kind)
 
 
 def with_scheduled_restart(seed: int, plan: Plan) -> Plan:

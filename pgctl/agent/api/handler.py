@@ -352,13 +352,13 @@ class RequestHandler:
 
     def _promise_reply(self, ping: Ping) -> Reply:
         """Makes the promise. It runs from now, which is later than the moment when the leader sent its request."""
-        now, view = self.clock.now(), self._published_state.read().view
-        until = Instant(now + max(view.settings.ttl, ping.ttl))
+        now = self.clock.now()
+        snapshot = self._published_state.read()
+        until = Instant(now + max(snapshot.view.settings.ttl, ping.ttl))
         if (refusal := self._services.promise.accept(ping, until, self.clock.now)) is not None:
             log.warning("refused %s the promise not to acquire the leader lock: %s", ping.name, refusal)
             return Reply(500, refusal)
-        lsn = view.server.lsn
-        return Reply(200, schema.ACCEPTED, headers={} if lsn is None else {schema.POSITION: str(int(lsn))})
+        return Reply(200, schema.ACCEPTED, headers=api_status.promise_headers(snapshot, now))
 
     def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""

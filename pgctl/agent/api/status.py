@@ -5,7 +5,7 @@ from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.tasks import NEVER, TaskState
 from pgctl.ha import irreversible
-from pgctl.ha.failover import awaited, candidates, failsafe, serving
+from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, serving
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
@@ -17,6 +17,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events, holdups, partner, sync
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
+from pgctl.model.failsafe import HandoverReport, write_offer
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
 from pgctl.model.member_report import MemberReport
@@ -25,7 +26,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import SyncMode
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
-from pgctl.rest.schema import COMPATIBLE_VERSION
+from pgctl.rest import schema
 
 UNKNOWN = "unknown"
 
@@ -115,7 +116,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         database_system_identifier=server.system_identifier or None,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,
-        patroni_version=COMPATIBLE_VERSION,
+        patroni_version=schema.COMPATIBLE_VERSION,
         scope=snapshot.scope,
         name=view.me,
         scheduled_restart=view.host.scheduled_restart,
@@ -137,6 +138,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         next_record_end=own.next_record_end or None,
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
         unbound=failsafe.unbound(view, snapshot.promise, now),
+        failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
         replay_delayed=bool(server.apply_delay),
         checkpointer_busy=first_checkpoint.restartpoint_is_in_the_way(view),
         replay_hangs=own.replay_hangs,
@@ -235,6 +237,23 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
     promise = snapshot.promise
     promised = promise is not None and promise.ping is not None and now < promise.until
     return promised or (snapshot.lease.failsafe and snapshot.lease.left(now) > 0)
+
+
+def _failsafe_handover(snapshot: AgentSnapshot) -> HandoverReport:
+    """A member ends its promise on the word `resigned`, so that is checked against the lease of this very moment."""
+    report = snapshot.decision.memory.of(HandoverReport) if snapshot.decision else HandoverReport()
+    return HandoverReport() if report.resigned and snapshot.lease.held else report
+
+
+def promise_headers(snapshot: AgentSnapshot, now: Instant) -> dict[str, str]:
+    """Returns what goes with a promise: the WAL position, and an offer to take over if a recent cycle has made one."""
+    headers = {}
+    if (lsn := snapshot.view.server.lsn) is not None:
+        headers[schema.POSITION] = str(int(lsn))
+    view = snapshot.decided_view
+    if view is not None and now - view.now < view.settings.ttl / 3 and (offer := failsafe_handover.offer(view)):
+        headers[schema.OFFER] = write_offer(offer)
+    return headers
 
 
 def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:

@@ -6,9 +6,9 @@ from dataclasses import replace
 from datetime import datetime
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.failover import candidates
+from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.view import View
-from pgctl.model import sync_candidate
+from pgctl.model import election, membership, sync_candidate
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
@@ -29,9 +29,12 @@ def ask(
     """
     others = [each for each in cluster.members if each.api_url and each.name != view.me]
     if request.candidate and not cluster.sync.quorum:
-        # A leader's answer says whether it is one that makes the candidate synchronous.
-        asked = (request.candidate, cluster.leader_name if sync_candidate.pending(cluster, request) else None)
+        # A leader's answer says whether it makes the candidate synchronous, and whether it is in failsafe mode.
+        leader_matters = sync_candidate.pending(cluster, request) or failsafe.promised(view)
+        asked = (request.candidate, cluster.leader_name if leader_matters else None)
         others = [each for each in others if each.name in asked]
+    if failsafe.promised(view):
+        others += [each for each in membership.possible_failsafe_leaders(cluster) if each not in others]
     return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: candidates.own_status(view)}
 
 
@@ -44,6 +47,7 @@ def refusal(
     failover: bool,
 ) -> Reply | None:
     """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the DCS alone."""
+    cluster = election.with_failsafe_leader(cluster, (statuses or {}).values())
     problems = rejections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None

@@ -19,6 +19,8 @@ import os
 import struct
 import threading
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
 
 from pgctl.agent.shared import disk_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
@@ -83,7 +85,8 @@ class SharedPromise:
             hint="The run directory must be writable and have disk space for one block.",
         ):
             recorded = self._record.load()
-            self._promise = recorded or Promise(now)
+            # The file names only the last leader that has asked.
+            self._promise = replace(recorded, to_others_until=recorded.until) if recorded else Promise(now)
             if recorded is None:
                 self._record.save(Promise(Instant(0), Ping("", "", "")))
 
@@ -97,13 +100,23 @@ class SharedPromise:
                 return "this member is the leader, or is about to be, or its server may still accept writes"
             before = self._promise
             longest = max(until, before.until) if before is not None and before.ping is not None else until
-            promise = Promise(longest, ping)
+            promise = Promise(longest, ping, _bound_to_others_until(before, ping, until - now()))
             try:
                 self._record.save(promise)
             except OSError as error:
                 return f"the promise could not be kept: {error.strerror}"
             self._promise = promise
             return None
+
+    def release(self, promise: Promise, now: Instant) -> bool:
+        """Ends what was promised to that promise's leader. Returns False if it is not the latest promise any more."""
+        with self._lock:
+            if self._promise is not promise:
+                return False
+            self._promise = replace(promise, until=max(now, promise.to_others_until), released=True)
+            with suppress(OSError):  # the longer promise in the file would only make a new agent wait
+                self._record.save(self._promise)
+            return True
 
     def begin_attempt(self, now: Instant) -> str | None:
         """Call before requesting the leader key, and `end_attempt` after. Returns why that is forbidden, else None."""
@@ -118,3 +131,12 @@ class SharedPromise:
         """Call when the shared lease has the DCS's answer, or when no answer came."""
         with self._lock:
             self._attempting = False
+
+
+def _bound_to_others_until(before: Promise | None, ping: Ping, ttl: float) -> Instant:
+    """Returns until when earlier promises may bind this member to another leader than the sender of the ping."""
+    if before is None:
+        return Instant(0)
+    if before.ping is None:
+        return Instant(before.until + ttl)
+    return before.to_others_until if before.ping.name == ping.name else before.until

@@ -150,6 +150,25 @@ class SentRequest:
         return result if result is not None and result.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN) else None
 
 
+def read_cluster(context: CommandContext, scope: str | None) -> Cluster:
+    """Reads the cluster, and adds a leader that has outlived its lock and its key in failsafe mode."""
+    cluster = context.read_cluster(scope)
+    possible = membership.possible_failsafe_leaders(cluster)
+    led = election.with_failsafe_leader(cluster, member_operations.ask_status(context, possible) if possible else ())
+    without_key = (each for each in possible if each.name == led.leader_name and led.leader_member is None)
+    leader = (each._replace(role=Role.PRIMARY, state=State.RUNNING) for each in without_key)
+    return led._replace(members=(*led.members, *leader))
+
+
+def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
+    """Returns the leader's name if it continues in failsafe mode, or is about to."""
+    leader = statuses.get(cluster.leader_name or "")
+    if leader is None or not leader.primary or not leader.knows_failsafe_handover:
+        return None
+    fails_to_read = leader.report.cluster_unlocked and leader.dcs_unseen_for > cluster.settings.loop_wait
+    return leader.name if leader.failsafe or fails_to_read else None
+
+
 def check_request(
     cluster: Cluster,
     request: FailoverRequest,
@@ -192,7 +211,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
             if context.clock.now() >= deadline:
                 raise
         context.wait_for_change(cluster, context.time_left(deadline, _ANSWER_POLL_INTERVAL))
-        cluster = context.read_cluster(cluster.scope)
+        cluster = read_cluster(context, cluster.scope)
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
@@ -230,7 +249,13 @@ def run(
     if not wait:
         return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
     silent = {name for name, status in (statuses or {}).items() if not status.answered}
-    return _follow(context, cluster, request, sent, silent)
+    cut_off = leader_without_dcs(cluster, statuses or {})
+    if cut_off is not None:
+        context.print_message(
+            f"{cut_off} cannot reach the DCS. It hands over once its leader lock has expired, "
+            "and follows the new primary only when it reaches the DCS again."
+        )
+    return _follow(context, cluster, request, sent, silent, cut_off)
 
 
 def _send(
@@ -241,6 +266,7 @@ def _send(
     operation: Operation[FailoverRequest, str],
 ) -> SentRequest:
     answered = {name for name, status in statuses.items() if status.answered}
+    answered -= {leader_without_dcs(cluster, statuses)}  # it could not store the request
     if request.restored_to:
         answered = {cluster.leader_name or ""}  # the others would only refuse
     timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)
@@ -302,7 +328,12 @@ def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) 
 
 
 def _follow(
-    context: CommandContext, cluster: Cluster, request: FailoverRequest, sent: SentRequest, silent: Collection[str]
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    sent: SentRequest,
+    silent: Collection[str],
+    cut_off: str | None,
 ) -> SwitchoverResult:
     """Follows the request to its end. A member that was `silent` before is awaited only as long as it has a key."""
     following = ClusterMonitor(
@@ -327,12 +358,12 @@ def _follow(
             return _promoted(request.candidate, now, seconds)
         # A request in the DCS may still be carried out after the agent's answer timed out: a checkpoint can be slow.
         closed = now.failover_request is None and (request_seen or sent.refusal is not None)
-        if requested and now.leader is not None and closed:
+        if requested and (now.leader is not None or cut_off is not None) and closed:
             detail = _why_closed(cluster, following, sent) + _failed_promotions(cluster, now)
             return SwitchoverResult(ExitCode.FAILED, "failed", detail, now.leader_name)
         is_overdue = context.clock.now() >= deadline
         late = tuple(monitor.standbys(cluster, now)[1])
-        are_lost = all(name in silent and now.member(name) is None for name in late)
+        are_lost = all(name == cut_off or (name in silent and now.member(name) is None) for name in late)
         if promoted and (is_overdue or are_lost):
             causes = member_operations.causes(context, [member for member in now.members if member.name in late])
             remark = f", but these members do not stream from it yet: {missing}{causes}"

@@ -8,17 +8,25 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import failsafe
+from pgctl.ha.actions import switchover as switchover_actions
+from pgctl.ha.failover import failsafe, failsafe_handover
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import own_data
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.types.effects import EndPromise, RequestSwitchover, Resign, StartJob, WriteSync
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, as_last_read
+from pgctl.model.failsafe import HandoverReport
 from pgctl.model.member import slot_name
 from pgctl.model.server_config import LogicalPlan, SlotPlan
 from pgctl.primitives.units import show_duration
+
+_DURING_HANDOVER = 0.1
+"""Seconds between two cycles of the leader and its candidate. No key in the DCS tells them of each other's progress."""
 
 
 def stay_primary(view: View) -> Plan:
@@ -76,4 +84,47 @@ def report_promise(view: ReadView) -> Plan:
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     left = failsafe.promise_left(view)
     reason = f"{leader or 'before this start'}, for {show_duration(left)} more" if left else f"{', '.join(held)} says so"
-    return replace(reconcile.following(view), reason=reason, wake_in=lead_actions.SOON)
+    is_next = failsafe_handover.offer(view) is not None
+    return replace(reconcile.following(view), reason=reason, wake_in=_DURING_HANDOVER if is_next else lead_actions.SOON)
+
+
+# --- handing over: see `failover.failsafe_handover` -------------------------------------------------------------------
+
+
+def stop_for_candidate(view: View) -> Plan:
+    """Prepares and stops the primary as in any switchover. This member stays the leader by promises meanwhile."""
+    offer = failsafe_handover.new_offer(view)
+    assert offer is not None
+    stop = switchover_actions.stop_for(view, offer.candidate, optional=not offer.accepts_losses)
+    memory = view.memory.put(Handover(offer.candidate), HandoverReport(offer.request))
+    return Plan((*failsafe.extend_lease(view), StartJob(stop)), memory, reason=f"for {offer.candidate}")
+
+
+def await_last_wal(view: View) -> Plan:
+    handover = view.recall(Handover)
+    memory = view.memory.put(handover._replace(offered=view.began(handover.offered)))
+    return Plan(failsafe.extend_lease(view), memory, _DURING_HANDOVER, f"for {handover.target}")
+
+
+def resign(view: View) -> Plan:
+    memory = view.memory.put(view.recall(HandoverReport)._replace(resigned=True))
+    return Plan((Resign(), *reconcile.fence(view, armed=False)), memory, 0.0, f"for {view.recall(Handover).target}")
+
+
+def end_promise(view: ReadView) -> Plan:
+    assert view.promise is not None
+    sync = failsafe_handover.sync_with_candidate(view)
+    listed = (WriteSync(sync, view.cluster.revision("sync")),) if sync is not None else ()
+    return Plan((*listed, EndPromise(view.promise)), wake_in=0.0)
+
+
+def close_request(view: ReadView) -> Plan:
+    why = failsafe_handover.refusal(view) or ""
+    return reconcile.add(reconcile.following(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
+
+
+def request_switchover(view: ReadView) -> Plan:
+    request = failsafe_handover.request_to_write(view)
+    assert request is not None
+    written = RequestSwitchover(request, view.cluster.revision("failover"))
+    return reconcile.add(reconcile.following(view), written, reason=f"to {request.candidate}", wake_in=0.0)

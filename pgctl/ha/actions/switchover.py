@@ -14,7 +14,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import CancelJob, ReleaseLease, RequestSwitchover, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import ReadView
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import lsn
 from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
@@ -34,10 +34,9 @@ def step_aside(view: ReadView) -> Plan:
     again.
     """
     request = view.cluster.failover_request or FailoverRequest()
-    timeout, back = view.settings.stop_timeout, request.restored_to
+    back = request.restored_to
     chosen = takeover.chosen(view)
-    stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
-    stop = replace(stop, optional=request.switchover and not back, firm=bool(view.settings.primary_stop_timeout))
+    stop = replace(stop_for(view, chosen, optional=request.switchover and not back), keep=bool(back))
     sites = {member.site for member in view.cluster.members if member.name in (view.me, chosen)}
     stop = replace(stop, other_site=len(sites) > 1)
     if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
@@ -46,6 +45,20 @@ def step_aside(view: ReadView) -> Plan:
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")
     return Plan(effects, view.memory.put(Handover(chosen)), reason=reason)
+
+
+def stop_for(view: View, candidate: str, *, optional: bool) -> Stop:
+    """Returns the job that prepares and stops the primary for that candidate."""
+    settings = view.settings
+    return Stop(
+        mode=StopMode.FAST,
+        checkpoint=True,
+        handover=True,
+        candidate=candidate,
+        timeout=settings.stop_timeout,
+        optional=optional,
+        firm=bool(settings.primary_stop_timeout),
+    )
 
 
 def cancel_preparation(view: ReadView) -> Plan:

@@ -58,6 +58,8 @@ def _matters(view: ReadView, member: Member) -> bool:
     named = request is not None and request.candidate == member.name
     if (named and request is not None and request.restored_to) or member.name == early_loss.doubted(view):
         return True
+    if failsafe.leader_to_hear(view) is not None:  # this member judges the candidates for that leader
+        return True
     if not view.cluster.synchronous:
         return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
     in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
@@ -123,6 +125,7 @@ def own_status(view: View) -> PeerStatus:
         own_data.status(view),
         withdrawn=withdrawn(view) or "",
         failsafe=failsafe.promised(view),
+        knows_failsafe_handover=True,
         unready_slots=logical_slots.unready(view),
         hazard=view.hazard,
     )

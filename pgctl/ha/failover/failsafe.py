@@ -31,11 +31,16 @@ cannot be reached, the same promise is asked of every party that could take the 
 * When the DCS comes back, the key may have expired there. The promises still stand, so the leader alone may create it again
   (or put it on its present lease), and from that answer on its deadline is the DCS's. A renewal in between says nothing:
   what it renews may be a new lease, which carries the member key alone.
+* A promise ends early if its leader has resigned (`failsafe_handover`). The member notes its promise, then asks the leader,
+  and ends the promise only if it has made no other since. The leader answers that it has resigned only while it holds no
+  lease, and after its server has stopped. A lease that is not held is not extended, and the answers of a round are used in
+  the cycle that asked. So no leadership ever rests on a promise that was made before that answer. What the member may have
+  promised to another leader, or before its agent started, still binds it (`Promise.to_others_until`).
 * Clocks: only their rates must agree, as for every lease; the fence's margin pays for the difference.
 
 What it costs: one unreachable member ends the leadership, for it may be the one that could take the key. A promise binds for
 at most a ttl after the last question, which is no longer than the key of a leader that is gone would have lasted; a member
-that is bound is no candidate for a switchover, so that no leader stops for one that has to wait.
+that is bound is no candidate for a leader that has the DCS again, so that no leader stops for one that has to wait.
 
 The members are asked only once renewals have failed for a third of the ttl: a DCS that fails for a second binds no member.
 From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
@@ -52,7 +57,8 @@ from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
-from pgctl.model.failsafe import Ping, Promise
+from pgctl.model.failsafe import HandoverReport, Ping, Promise
+from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import Instant
 
 DUE = 2 / 3
@@ -103,6 +109,8 @@ def is_needed(view: View) -> bool:
 def due(view: View, lease_left: float) -> bool:
     """Returns whether it is time to ask the members, if so many seconds are left of the lease."""
     settings = view.settings
+    if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
+        return lease_left > 0
     below = max(DUE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
     return 0 < lease_left < below
 
@@ -169,7 +177,29 @@ def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
 
 def promised(view: View) -> bool:
     """Whether this member, or another that answers, has promised a leader without the DCS not to take over."""
-    return promise_left(view) > 0 or any(peer.reachable and peer.failsafe for peer in view.peers or ())
+    others_are_bound = any(peer.reachable and peer.failsafe for peer in view.peers or ())
+    return promise_left(view) > 0 or (others_are_bound and not just_released(view))
+
+
+def just_released(view: View) -> bool:
+    """Returns whether this member's promise has ended by a resignation, of which other members may not know."""
+    promise = view.promise
+    return promise is not None and promise.released and view.since(promise.until) < view.settings.ttl
+
+
+def leader_to_hear(view: ReadView) -> str | None:
+    """Returns the leader in failsafe mode if it may have to hand over. Only its answer can then end the promise."""
+    promise = view.promise
+    if promise is None or promise.ping is None or view.cluster.leader is not None:
+        return None
+    may_hand_over = view.cluster.failover_request is not None or view.host.registers_service
+    return promise.ping.name if may_hand_over and (view.now < promise.until or just_released(view)) else None
+
+
+def promised_leader(view: View) -> PeerStatus | None:
+    """Returns the answer of the leader that has this member's latest promise, if it was asked."""
+    ping = view.promise.ping if view.promise is not None else None
+    return next((peer for peer in view.peers or () if ping is not None and peer.name == ping.name), None)
 
 
 def promise_left(view: View) -> float:

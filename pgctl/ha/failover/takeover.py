@@ -98,6 +98,12 @@ def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
     return sync_candidate.pending(view.cluster, request) and request.candidate in evidence.streaming(view)
 
 
+def is_too_late(view: View, request: FailoverRequest) -> bool:
+    """Returns whether this agent first saw a scheduled request long after its time."""
+    first_seen = view.wall - view.since(view.recall(DueRequest).since)
+    return request.scheduled_at is not None and first_seen - request.scheduled_at.timestamp() > 1.5 * view.settings.loop_wait
+
+
 def refusal(view: ReadView) -> str | None:
     """Why this leader cannot do what is requested; None if it can, or if nothing is known against it yet."""
     request = view.cluster.failover_request
@@ -121,9 +127,7 @@ def refusal(view: ReadView) -> str | None:
         and (request.switchover or not ended.job.optional)
     ):
         return ended.message
-    at = request.scheduled_at
-    waited = view.since(view.recall(DueRequest).since)
-    if at is not None and view.wall - waited - at.timestamp() > 1.5 * view.settings.loop_wait:
+    if is_too_late(view, request):
         return "its time has passed"
     if request.candidate and view.cluster.member(request.candidate) is None:
         return f"the candidate {request.candidate} is not a member, or does not report"
@@ -134,6 +138,7 @@ def refusal(view: ReadView) -> str | None:
     if view.peers is None or eligible(view, request) or catching_up(view, request):
         return None
     if _being_made_synchronous(view, request):
+        waited = view.since(view.recall(DueRequest).since)
         return f"{request.candidate} has not caught up with the primary's WAL within {show_duration(waited)}"
     return f"no candidate is eligible: {explain(view, request)}"
 

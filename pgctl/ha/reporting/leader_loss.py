@@ -14,6 +14,7 @@ waits for no renewal.
 
 from typing import NamedTuple
 
+from pgctl.ha.failover import failsafe
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
@@ -86,7 +87,10 @@ def _without_leader(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLo
         request = cluster.failover_request if was_read(view) and failover_requests.due(view) else None
         found = found._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
         found = found._replace(cause=_cause(view, cluster, found), failed=_has_failed(view, cluster, found))
-    sync, requested = cluster.sync, cluster.failover_request is not None
+    if failsafe.just_released(view):  # it has outlived its keys, and handed over
+        found = found._replace(cause="", failed=False)
+    sync = cluster.sync
+    requested = cluster.failover_request is not None
     listed = cluster.synchronous and sync.leads(found.leader) and sync.is_standby(view.me)
     # Patroni reports neither events nor who lowers synchronous_commit.
     commits_waited = cluster.journal.reported.leader == found.leader and not cluster.local_commits

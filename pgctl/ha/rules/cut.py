@@ -5,7 +5,7 @@ unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 """
 
 from pgctl.ha.actions import failsafe, lead, pause
-from pgctl.ha.facts import backup, cluster, jobs, leadership, server
+from pgctl.ha.facts import backup, cluster, failsafe_handover, jobs, leadership, server
 from pgctl.ha.types.rule import local_rule
 
 CUT = (
@@ -42,7 +42,13 @@ CUT = (
         [cluster.paused],
         lead.wait_soon,
     ),
-    # Before cut.30: only these three extend the lease, by the members' promises.
+    # Before cut.30: only the rows with `members_agree` extend the lease, by the members' promises.
+    local_rule(
+        "cut.11",
+        "a member that reaches the DCS is asked to take over: shut the primary down to hand over",
+        [server.members_agree, server.primary, failsafe_handover.takeover_offered],
+        failsafe.stop_for_candidate,
+    ),
     local_rule(
         "cut.12",
         "failsafe mode allows this member to stay the leader: continue",
@@ -50,10 +56,22 @@ CUT = (
         failsafe.stay_primary,
     ),
     local_rule(
+        "cut.13",
+        "the server was stopped to hand over, and the candidate is ready: resign as the leader",
+        [failsafe_handover.ready_to_resign],
+        failsafe.resign,
+    ),
+    local_rule(
         "cut.14",
         "failsafe mode allows this member to stay the leader, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
         failsafe.stay_primary_and_wait,
+    ),
+    local_rule(
+        "cut.15",
+        "the server was stopped to hand over: wait until the candidate has all WAL",
+        [server.members_agree, failsafe_handover.last_wal_awaited],
+        failsafe.await_last_wal,
     ),
     local_rule(
         "cut.16",

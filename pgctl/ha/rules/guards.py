@@ -95,9 +95,9 @@ def stop_refused(view: View) -> Plan:
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
     """The lock may be an earlier agent's, or this member may have been the leader in failsafe mode meanwhile."""
-    if view.busy:
-        # Failsafe mode has carried the job through an outage of the DCS. A job that has lost its lease is cancelled instead.
-        promises_stand = view.lease.failsafe and view.lease.left(view.now) > 0
+    promises_stand = view.lease.failsafe and view.lease.left(view.now) > 0
+    if view.busy or (promises_stand and server.handing_over(view)):
+        # Failsafe mode has carried that through an outage of the DCS. A job that has lost its lease is cancelled instead.
         return promises_stand and (view.leads or server.leaderless(view))
     if not server.lease_unconfirmed(view):
         return False

@@ -14,7 +14,7 @@ from pgctl.ha.types.jobs import Job, Owns
 from pgctl.model.cluster import Cluster, Revision, Status
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
+from pgctl.model.failsafe import Offer, Ping, Promise
 from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
@@ -68,6 +68,9 @@ class Unreadable:
 
 class ReadCluster(Request[Cluster | Unreadable]):
     """The DCS, at one instant."""
+
+    hurried: bool = False
+    """Writes wait for this cycle, and it expects no answer from the DCS."""
 
 
 class ReadServer(Request[ServerState]):
@@ -141,6 +144,7 @@ class FailsafeAnswers:
     sent: Instant
     accepted: tuple[tuple[str, Lsn | None], ...] = ()
     refused: tuple[tuple[str, str], ...] = ()
+    offers: tuple[Offer, ...] = ()
 
 
 class AskMembers(Request[FailsafeAnswers]):
@@ -349,6 +353,16 @@ class ExtendLease(Request[Answer]):
     """
 
     deadline: Instant
+
+
+class Resign(Request[Answer]):
+    """Ends a leadership that rests on promises. The server is stopped."""
+
+
+class EndPromise(Request[Answer]):
+    """Ends this promise, whose leader has resigned. It is refused if the member has made another one since."""
+
+    promise: Promise
 
 
 class RefuseRequest(Request[Answer]):

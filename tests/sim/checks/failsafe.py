@@ -3,7 +3,7 @@
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.host_clock import TOLERATED
 from tests.sim.modes import Mode
-from tests.sim.record import FailsafeExtended, KeyRequested, Promised, Record, WritesBegan
+from tests.sim.record import FailsafeExtended, KeyRequested, Promised, Record, Resigned, WritesBegan
 from tests.sim.record_agents import HostLost
 
 
@@ -14,6 +14,8 @@ def members_agreed(record: Record) -> Seen:
         match event:
             case Promised(member=member, until=until):
                 promised[member] = max(until, promised.get(member, 0.0))
+            case Resigned():
+                promised.clear()
             case FailsafeExtended(at=at, member=member, until=until, named=named):
                 if member not in named:
                     yield f"at {at:.3f} {member} leads on, and is not in /failsafe"
@@ -26,7 +28,7 @@ def members_agreed(record: Record) -> Seen:
 
 
 def promises_kept(record: Record) -> Seen:
-    """A member neither requests the leader lock nor is promoted before its promise ends, whatever becomes of the leader.
+    """A member neither requests the leader lock nor is promoted before its promise ends, unless that leader resigns.
 
     Only a member that has lost its own power since cannot know the promise. It may request the lock sooner, but not while
     the leader that it promised still leads.
@@ -37,6 +39,9 @@ def promises_kept(record: Record) -> Seen:
         match event:
             case Promised():
                 standing.append(event)
+            case Resigned(at=at, member=member, writable=writable):
+                yield f"at {at:.3f} {member} resigns while its server accepts writes" if writable else HELD
+                standing = [promise for promise in standing if promise.to != member]
             case HostLost(member=member):
                 forgotten += [promise for promise in standing if promise.member == member]
             case KeyRequested(at=at, member=member) | WritesBegan(at=at, member=member, how="promoted"):

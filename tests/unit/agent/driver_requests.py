@@ -9,7 +9,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.model.cluster import Revision, Status
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
+from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
@@ -29,7 +29,7 @@ def requests() -> list[type[Request[Any]]]:
 
 
 SAMPLES: dict[str, Any] = {
-    "permission": None,
+    "permission": None, "hurried": False, "promise": Promise(Instant(0)),
     "members": (), "optional": frozenset(), "silent": frozenset(), "current": True, "grace": 0.0,
     "upstream": Upstream("b", "192.0.2.1", 5432),
     "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,

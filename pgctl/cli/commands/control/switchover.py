@@ -67,7 +67,7 @@ def switchover(
         raise UsageError("--site and a candidate exclude each other", hint="Name either the site or the member.")
     if site == "":
         raise UsageError("--site needs the name of a site")
-    found = context.read_cluster(cluster)
+    found = switchover_operations.read_cluster(context, cluster)
     if to_cluster is not None:
         if leader or candidate or site or scheduled:
             hint = "The leader of that cluster is promoted, at once. Switch over inside it first to choose the member."
@@ -97,7 +97,9 @@ def failover(
     has not received are lost. If a leader still runs, its server is stopped first. The command ends when commits work.
     """
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
-    return _request(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
+    return _request(
+        context, switchover_operations.read_cluster(context, cluster), FailoverRequest(None, candidate), "failover", **how
+    )
 
 
 def _request(
@@ -148,7 +150,8 @@ def _request(
     output = render(cluster.scope, action, request, result)
     if result.result == "done":
         # After a failover the former primary may need a rewind or a clone, which is not part of the result.
-        is_incomplete = request.switchover and any(statuses[name].answered for name in result.late if name in statuses)
+        expected_back = statuses.keys() - {switchover_operations.leader_without_dcs(cluster, statuses)}
+        is_incomplete = request.switchover and any(statuses[name].answered for name in result.late if name in expected_back)
         followers = tuple(member for member in cluster.members if member.name not in result.late)
         code = ExitCode.UNKNOWN if is_incomplete else outcome.confirm(context, cluster._replace(members=followers))
         output = output._replace(code=code)

@@ -1,0 +1,204 @@
+"""This module decides on a switchover or failover from a leader that continues in failsafe mode. It does no I/O.
+
+Such a leader cannot read `/failover`. So once its leader lock has expired, the standbys that reach the DCS act for it:
+
+1. They name the candidate if the request has none, and close a request that is not possible.
+2. The candidate adds an `Offer` to each promise that it makes.
+3. The leader shuts its server down, and goes on asking for promises. Each comes with the standby's WAL position.
+4. Once the candidate has all WAL, the leader resigns: it gives up its lease, and says so in its status. If the candidate
+   lacks WAL or makes no more offers, the leader starts its server again, and reports that failure instead.
+5. The candidate reads that status, ends its promise (`failsafe` proves that it may), and acquires the leader lock.
+
+Invariant: such a switchover loses nothing. The leader resigns for one revision of `/failover`, after it has seen that the
+candidate has all of its WAL. So the candidate has every commit, and may add itself to `/sync`, as the leader would have
+done. That write is conditional, and no server commits again before its member has written `/sync` for a promotion.
+"""
+
+from pgctl.ha import vacancy
+from pgctl.ha.failover import candidates, failsafe, switchover, takeover
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.request import DueRequest, Handover
+from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model import election, sites
+from pgctl.model.cluster import Cluster
+from pgctl.model.election import Assume
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.failsafe import HandoverReport, Offer
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import Phase
+from pgctl.model.sync import SyncState
+
+REQUESTED_BY = "the setting register_service"
+
+
+# --- the leader -------------------------------------------------------------------------------------------------------
+
+
+def observe(view: View) -> HandoverReport:
+    """Returns the leader's report for this cycle. It is forgotten once any member holds the leader lock."""
+    report = view.recall(HandoverReport)
+    leads_anew = view.lease.held and (report.resigned or not view.lease.failsafe)
+    if leads_anew or view.another_leads:
+        return HandoverReport()
+    if not report.is_under_way:
+        return report
+    if view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
+        return report._replace(failure=view.ended.message or f"{view.me} could not stop its server")
+    if not failover_requests.handing_over(view):
+        return report._replace(failure=f"the candidate did not confirm that it has all WAL, so {view.me} stays the primary")
+    return report
+
+
+def new_offer(view: View) -> Offer | None:
+    """Returns an offer of this round that the leader has not acted on before."""
+    report = view.recall(HandoverReport)
+    if report.is_under_way or not view.lease.failsafe:
+        return None
+    return next((offer for offer in _offers(view) if offer.request != report.request), None)
+
+
+def accepted_offer(view: View) -> Offer | None:
+    """Returns the offer for which the leader stops, if the candidate has repeated it in this round."""
+    report = view.recall(HandoverReport)
+    return next((offer for offer in _offers(view) if report.is_under_way and offer.request == report.request), None)
+
+
+def _offers(view: View) -> tuple[Offer, ...]:
+    return view.failsafe_answers.offers if view.failsafe_answers is not None else ()
+
+
+def may_resign(view: View) -> bool:
+    """Returns whether the server is stopped and the candidate has all of its WAL. A failover waits only briefly for that."""
+    offer = accepted_offer(view)
+    control = view.server.control
+    if offer is None or view.failsafe_answers is None or view.server.phase is not Phase.DOWN or control is None:
+        return False
+    position = dict(view.failsafe_answers.accepted).get(offer.candidate) or 0
+    has_all_wal = control.cleanly_stopped and position >= control.checkpoint_lsn
+    return has_all_wal or (offer.accepts_losses and switchover.time_over(view))
+
+
+def awaits_candidate(view: View) -> bool:
+    """Returns whether the server is stopped for a candidate that has time left to report all WAL."""
+    is_stopped_for_it = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
+    return is_stopped_for_it and view.since(view.recall(Handover).offered) < switchover.ANSWER_WITHIN
+
+
+# --- the standbys -----------------------------------------------------------------------------------------------------
+
+
+def offer(view: View) -> Offer | None:
+    """Returns what this member adds to its next promise: an offer, if it is the candidate of a possible request."""
+    if not was_read(view) or (request := _due_request(view)) is None or request.candidate != view.me:
+        return None
+    if view.promise is None or view.promise.to_others_until > view.now or takeover.is_too_late(view, request):
+        return None
+    assume = Assume.CATCHES_UP if _leader_report(view).is_under_way else Assume.NOTHING
+    if not _eligible(view, request, assume):
+        return None
+    return Offer(view.me, view.cluster.revision("failover"), accepts_losses=not request.switchover)
+
+
+def request_to_write(view: ReadView) -> FailoverRequest | None:
+    """Returns the due request with the candidate that it lacks, or the switchover that Consul's clients need."""
+    request = _due_request(view) or _switchover_for_catalog(view)
+    if request is None or request.candidate:
+        return None
+    if request.site is not None:
+        named = sites.with_candidate(_as_led(view), request, _statuses(view))
+        return named if named.candidate else None
+    eligible = _eligible(view, request)
+    best = next((name for name in eligible if view.cluster.sync.lists(name)), None) or next(iter(eligible), None)
+    return request._replace(candidate=best) if best else None
+
+
+def refusal(view: ReadView) -> str | None:
+    """Returns why the due request cannot be carried out, or None if it can, or may in a moment."""
+    request = _due_request(view)
+    report = _leader_report(view)
+    leader = failsafe.promised_leader(view)
+    if request is None or leader is None or report.is_under_way:
+        return None
+    if report.failure:
+        return report.failure
+    if takeover.is_too_late(view, request):
+        return "its time has passed"
+    waited = min(view.since(view.recall(DueRequest).since), vacancy.duration(view))
+    if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible(view, request):
+        return None
+    statuses = _statuses(view)
+    reasons = election.explain(election.of_answers(_as_led(view), statuses, request), statuses.values())
+    return f"no candidate is eligible: {'; '.join(reasons) or 'none answers'}"
+
+
+def promise_is_void(view: ReadView) -> bool:
+    """Returns whether the leader has resigned. Other members stay bound while its request is open, so the candidate wins."""
+    leader = failsafe.promised_leader(view)
+    report = leader.report.failsafe_handover if leader is not None else None
+    if report is None or not report.resigned or view.promise is None or view.promise.released:
+        return False
+    request = view.cluster.failover_request
+    return request is None or request.candidate == view.me or not _leader_report(view).resigned
+
+
+def sync_with_candidate(view: ReadView) -> SyncState | None:
+    """Returns `/sync` with this member, if the leader has resigned for a switchover to it and it is not listed yet."""
+    request = view.cluster.failover_request
+    sync = view.cluster.sync
+    if request is None or request.candidate != view.me or not request.leader or not _leader_report(view).resigned:
+        return None
+    if not view.cluster.synchronous or not sync.leads(request.leader) or sync.lists(view.me):
+        return None
+    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), sync.quorum)
+
+
+def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
+    """Consul's catalog cannot name a primary that does not reach Consul, so clients that ask it have none.
+
+    The leader gets half a ttl to return, as after an outage of all of Consul. An attempt that has failed is not repeated.
+    """
+    leader = _failsafe_leader(view)
+    if leader is None or not leader.primary or not view.host.registers_service or view.cluster.failover_request is not None:
+        return None
+    is_first_attempt = leader.report.failsafe_handover == HandoverReport()
+    is_due = min(vacancy.duration(view), leader.dcs_unseen_for) > view.settings.ttl / 2
+    return FailoverRequest(leader.name, by=REQUESTED_BY) if is_first_attempt and is_due else None
+
+
+def _failsafe_leader(view: ReadView) -> PeerStatus | None:
+    """Returns the answer of the leader that continues by this member's promise, and without the leader lock."""
+    leader = failsafe.promised_leader(view)
+    is_bound = view.cluster.leader is None and failsafe.promise_left(view) > 0 and not view.settings.pause
+    return leader if is_bound and leader is not None and leader.failsafe else None
+
+
+def _due_request(view: ReadView) -> FailoverRequest | None:
+    """Returns the request that such a leader would act on if it could read the DCS."""
+    leader = _failsafe_leader(view)
+    request = view.cluster.failover_request
+    if leader is None or request is None or request.restored_to or not failover_requests.due(view):
+        return None
+    return request if request.leader in (None, "", leader.name) else None
+
+
+def _leader_report(view: ReadView) -> HandoverReport:
+    """Returns what the leader says of the open request."""
+    leader = failsafe.promised_leader(view)
+    report = leader.report.failsafe_handover if leader is not None else None
+    return report if report is not None and report.request == view.cluster.revision("failover") else HandoverReport()
+
+
+def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+    statuses = _statuses(view)
+    return election.eligible(election.of_answers(_as_led(view), statuses, request), statuses.values(), assume)
+
+
+def _as_led(view: ReadView) -> Cluster:
+    leader = failsafe.promised_leader(view)
+    assert leader is not None
+    return election.led_by(view.cluster, leader.name)
+
+
+def _statuses(view: ReadView) -> dict[str, PeerStatus]:
+    return {peer.name: peer for peer in view.peers or ()} | {view.me: candidates.own_status(view)}
