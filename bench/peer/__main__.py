@@ -69,7 +69,7 @@ def _new_cluster(tool: str, size: Size | None, data: Path, logs: Path, patience:
 @click.option(
     "--scale", type=click.FloatRange(0.001, 1.5), default=1.0, show_default=True, help="The size of the busy cluster."
 )
-@click.option("--count", type=click.IntRange(1), help="Repetitions of each row.  [default: 1, and 3 of an idle switchover]")
+@click.option("--count", type=click.IntRange(1), help="Repetitions of each row.  [default: 1, or 3 of a short one]")
 @click.option("--patience", type=click.IntRange(1), default=60, show_default=True, help="Seconds after which a wait ends.")
 @click.option("--minutes", type=_POSITIVE, help="Stop after this time, and print what is known.")
 def main(

@@ -42,7 +42,7 @@ OUTAGES: Mapping[str, Row] = {
         idle_repetitions=3,
     ),
     "batch": Row(outages.switchover_after_batch, ("switchover after a batch job: write downtime",), (BUSY,)),
-    "restart": Row(outages.restart, ("restart of the primary: write downtime",), (IDLE, BUSY), is_default=False),
+    "restart": Row(outages.restart, ("restart of the primary: write downtime",), (IDLE, BUSY), idle_repetitions=3),
     "reboot": Row(outages.reboot, ("primary's host rebooted: write downtime",), (IDLE, BUSY)),
     "postmaster": Row(outages.kill_postmaster, ("primary's postmaster killed: write downtime",), (IDLE, BUSY)),
     "host": Row(

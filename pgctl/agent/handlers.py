@@ -8,7 +8,7 @@ from pgctl.agent.commands import withdrawal
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
-from pgctl.agent.workers import prewarm, reinit_check, stop_server
+from pgctl.agent.workers import prewarm, reconnect, reinit_check, stop_server
 from pgctl.rest import operations
 from pgctl.rest.operations import Notified
 
@@ -31,6 +31,7 @@ def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.FAILOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
         Handler(operations.CANCEL_SWITCHOVER, in_loop=withdrawal.of_switchover),
         Handler(operations.PREWARM, beside_loop=prewarm.read_pages, check=checks.prewarm),
+        Handler(operations.RECONNECT, beside_loop=reconnect.wake_recovery),
         Handler(operations.PROMISE, check=checks.promise),
         Handler(operations.FORGET, in_loop=CommandExecutor.forget),
         Handler(operations.NOTIFY, beside_loop=lambda *_: send_test_alert()),

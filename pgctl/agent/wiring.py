@@ -31,7 +31,7 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import analyzer, prewarm, removed_members
+from pgctl.agent.workers import analyzer, prewarm, reconnect, removed_members
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -158,6 +158,7 @@ class Agent:
             published_state.note_promotion,
             warm_candidates=lambda *arguments: prewarm.warm_candidates(self.services, *arguments),
             ask_member=self._ask_member,
+            call_standbys=lambda: reconnect.call_standbys(self.services),
         )
         return Services(
             section.name,

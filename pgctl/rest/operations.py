@@ -129,6 +129,7 @@ SWITCHOVER = Operation("POST", schema.SWITCHOVER, Level.OPERATE, _SWITCHOVER, st
 FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)
 CANCEL_SWITCHOVER = Operation("DELETE", schema.SWITCHOVER, Level.OPERATE, NO_BODY, str)
 PREWARM = Operation("POST", "/prewarm", Level.OPERATE, Prewarm, Prewarmed)
+RECONNECT = Operation("POST", "/reconnect", Level.OPERATE, NO_BODY, str)
 PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
 FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
 NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, 15)

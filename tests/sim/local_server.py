@@ -244,6 +244,9 @@ class LocalServer:
     def nudge_standbys(self, budget: float) -> None:
         self._step(budget)
 
+    def wake_recovery(self) -> None:
+        """The simulated standby does not sleep between its attempts."""
+
     def request_checkpoint(self, budget: float) -> None:
         if self.model.dirty:
             workload_model.force_checkpoint(self.world, self.model)

@@ -223,7 +223,8 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     timeout = request.timeout or view.settings.primary_start_timeout or 300
     stop = view.settings.stop_timeout if primary else timeout
     firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
-    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, firm=firm, at_once=at_once)
+    standbys = view.cluster.sync.standbys if primary and not request.timeout and was_read(view) else ()
+    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, firm=firm, at_once=at_once, standbys=standbys)
     return start(view, job, keep_fence=primary)
 
 

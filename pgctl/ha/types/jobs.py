@@ -170,6 +170,8 @@ class Restart(Job, name="restart", owns=Owns.SERVER, event="restart", state=Stat
     """See `Stop.firm`."""
     at_once: bool = False
     """It serves no clients: if it runs at all, it is stopped immediately."""
+    standbys: tuple[str, ...] = ()
+    """The primary's commits will wait for these. A standby connects again only after it has replayed all its WAL."""
 
     @property
     def primary(self) -> bool:

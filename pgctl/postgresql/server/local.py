@@ -260,6 +260,10 @@ class Server:
         """Makes standbys report their positions, so that PostgreSQL checks waiting commits again. Raises ServerError."""
         queries.nudge_standbys(self.configured(), self._instance.after(budget))
 
+    def wake_recovery(self) -> None:
+        """Makes a standby that waits to connect to its upstream again do so now."""
+        promotion.wake(promotion.startup_processes(postmasters.find(self._instance)))
+
     def request_checkpoint(self, budget: Seconds) -> None:
         """Asks for an immediate checkpoint, and does not wait for it. Raises ServerError."""
         with connection.local(self.configured(), "checkpoint", self._instance.after(budget)) as conn:

@@ -318,6 +318,9 @@ class FakeServer(Server):
     def change_slots(self, plan: SlotPlan) -> None:
         self._do("change_slots")
 
+    def wake_recovery(self) -> None:
+        self._do("wake_recovery")
+
     def nudge_standbys(self, budget: Seconds) -> None:
         self._do("nudge_standbys")
 

@@ -69,6 +69,7 @@ PERMITTED = {
     "POST /backup": OPERATORS,
     "POST /backup-check": OPERATORS,
     "POST /prewarm": OPERATORS,
+    "POST /reconnect": OPERATORS,
     "POST /failsafe": OPERATORS,
     "POST /citus": OPERATORS,
     "POST /mpp": OPERATORS,

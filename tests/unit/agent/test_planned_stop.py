@@ -69,3 +69,19 @@ def test_a_candidate_that_does_not_answer_has_not_caught_up():
 )
 def test_checkpoints_are_repeated_while_they_get_shorter(durations, again):
     assert holdups.is_worth_repeating(durations) is again
+
+
+@pytest.mark.parametrize(
+    ("answer", "seconds"),
+    [
+        pytest.param(standby(MB, replays=MB / 20), 20, id="catches up"),
+        pytest.param(standby(90 * MB, replay_held=True), 0, id="paused"),
+        pytest.param(lambda now: PeerStatus("b", False), 0, id="unreachable"),
+    ],
+)
+def test_a_restart_waits_for_the_replay_of_its_synchronous_standby(answer, seconds):
+    server = FakeServer(Phase.PRIMARY)
+    clock = FakeClock(0.0)
+    steps = Steps(server, PoolerWorker(server), None, clock, bool, bool, ask_member=lambda _: answer(clock.now()))
+    planned_stop.await_standbys(steps, ("b",))
+    assert round(clock.now()) == seconds

@@ -1,9 +1,12 @@
 """Does what is slow about a planned stop while clients still write. `model.holdups` has the limits.
 
-That is the checkpoint and the end of long transactions, and for a switchover also the candidate's replay and restartpoint.
+That is the checkpoint, the end of long transactions, the replay on the standbys that writes will wait for, and for a
+switchover also the candidate's restartpoint.
 """
 
 import logging
+import math
+from contextlib import suppress
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.poolers import TRANSACTIONS_WITHIN
@@ -39,6 +42,15 @@ def prepare(
     begun = steps.clock.now()
     if _end_transactions(steps) or steps.clock.now() - begun >= holdups.BRIEFLY:
         _settle(steps, checkpoint_within, candidate, longest_replay)
+
+
+def await_standbys(steps: Steps, names: tuple[str, ...]) -> None:
+    """Waits before a restart while these standbys catch up with their replay. None of them can prevent the restart."""
+    for name in names:
+        status = steps.ask_member(name)
+        if status.reachable:
+            with suppress(NotBegun):
+                _await_replay(steps, name, status, longest_replay=math.inf)
 
 
 def send_padding_ahead(steps: Steps, candidate: str) -> None:
@@ -114,7 +126,7 @@ def _only_promotion_helps(status: PeerStatus) -> bool:
 
 
 def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) -> None:
-    """Says what the switchover costs with that backlog. Raises NotBegun if that is too much."""
+    """Says what the stop costs with that backlog. Raises NotBegun if that is too much."""
     backlog = show_bytes(catch_up.latest.backlog)
     cost = (
         f"{candidate} does not catch up, and writes would pause for about {show_duration(catch_up.seconds_left)} "

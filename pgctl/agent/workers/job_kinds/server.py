@@ -37,6 +37,7 @@ def restart(steps: Steps, job: Restart) -> str:
     if not job.at_once:
         if job.primary:
             steps.leave_server_to_rules()
+            planned_stop.await_standbys(steps, job.standbys)
         planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
     steps.pass_point_of_no_return()
     with steps.clients_waiting(job.primary):

@@ -47,6 +47,7 @@ class Steps:
     publish_promotion: Callable[[Instant], None] = lambda now: None
     warm_candidates: Callable[[list[str], Callable[[], bool], Callable[[str], None]], None] = lambda *_: None
     ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, False)
+    call_standbys: Callable[[], None] = lambda: None
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
     later_conf: Callable[[], ServerConfig | None] = lambda: None
@@ -200,6 +201,7 @@ class Steps:
         if not self.may_write():
             raise ServerError("the server was not started as a primary", detail="the lease has nearly expired")
         self.start(conf, deadline)
+        self.call_standbys()
 
     def start(self, conf: ServerConfig, deadline: Instant, *, archive_first: bool = False) -> None:
         """Starts the server, once the shared memory of a killed postmaster is free."""

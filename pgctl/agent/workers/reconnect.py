@@ -1,0 +1,33 @@
+"""This module has the synchronous standbys connect as soon as their primary has started again.
+
+After a failed attempt a standby sleeps for wal_retrieve_retry_interval, and commits wait for it meanwhile. A shorter
+interval would fill its log whenever a primary stays down. So the leader tells the standby's agent when to try again.
+"""
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared.services import SharedServices
+from pgctl.primitives.units import Seconds
+from pgctl.rest import operations
+from pgctl.rest.client import ApiCall
+
+_WITHIN = Seconds(1.0)
+_PAUSES = (0.0, 0.05, 0.1, 0.2)
+"""Seconds before each wakeup. One is lost if it comes during an attempt that began too early."""
+
+
+def call_standbys(services: SharedServices) -> None:
+    """Sends the requests, and awaits no answer. A standby that gets none connects a little later by itself."""
+    cluster = services.published_state.last_cluster
+    if cluster is None:
+        return
+    for member in cluster.members:
+        if member.api_url and cluster.sync.is_standby(member.name):
+            services.client.begin(ApiCall.of(member, operations.RECONNECT, None), budget=_WITHIN)
+
+
+def wake_recovery(services: SharedServices, _command: Command[None]) -> str:
+    """Answers `POST /reconnect`. It does no harm to a standby that streams, or to any other server."""
+    for pause in _PAUSES:
+        services.clock.sleep(Seconds(pause))
+        services.server.wake_recovery()
+    return "OK"
