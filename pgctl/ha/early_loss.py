@@ -111,7 +111,7 @@ def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
     if answer.unserved:
         # Its host is up, but no agent listens. If its server had stopped, the host would have closed the WAL stream.
         return view.server.replication_state != "streaming"
-    return answer.reachable or bool(answer.state)
+    return answer.reachable or answer.has_probed
 
 
 def _fenced_by_synchronous_commit(view: ReadView, former_leader: str) -> bool:

@@ -152,7 +152,7 @@ def primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
     """Returns whether the leader that `/sync` names says that its server is no primary, and is not about to be one."""
     down_states = (State.STOPPED, State.CRASHED, State.START_FAILED)
     former_leaders = (member for member in members if cluster.sync.leads(member.name) and not member.primary)
-    return any(member.reachable or member.state in down_states for member in former_leaders)
+    return any(member.reachable or (member.has_probed and member.state in down_states) for member in former_leaders)
 
 
 def _settled(election: Election, member: PeerStatus) -> PeerStatus:

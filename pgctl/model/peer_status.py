@@ -7,7 +7,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model import sync
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Tags
+from pgctl.model.member import State, Tags
 from pgctl.model.member_report import NO_REPORT, MemberReport
 from pgctl.model.server import WalEnd, WalSender
 
@@ -110,6 +110,12 @@ class PeerStatus:
     def answered(self) -> bool:
         """Whether its agent has answered with a report, even if its server is down."""
         return self.report != NO_REPORT
+
+    @property
+    def has_probed(self) -> bool:
+        """Whether `state` is an observation. Before its first cycle an agent reports a stopped server, whatever runs."""
+        is_before_first_cycle = self.report.rule is None and self.report.looked_age_s is not None
+        return bool(self.state) and not (is_before_first_cycle and self.state == State.STOPPED)
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))

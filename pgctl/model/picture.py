@@ -132,10 +132,10 @@ def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
 def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
     """Returns whether no recent cycle is behind the state in an answer, and no query either.
 
-    Before its first cycle an agent reports a stopped server. One that has found its server hanging has slow cycles.
+    An agent that has found its server hanging has slow cycles.
     """
     report = answer.report
-    if report.rule is None and report.looked_age_s and answer.state == State.STOPPED:
+    if answer.state and not answer.has_probed:
         return True
     hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
     return is_overdue(cluster, answer) and not (report.current_lsn and answer.state == State.RUNNING) and not hangs

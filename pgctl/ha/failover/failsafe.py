@@ -165,7 +165,7 @@ def topology_void(view: ReadView) -> bool:
     if vacancy.duration(view) <= view.settings.ttl:
         return False
     named = view.cluster.failsafe_members.keys()
-    harmless = {peer.name: peer for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
+    harmless = {peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and not peer.failsafe}
     return named <= harmless.keys() or any(peer.unbound for name, peer in harmless.items() if name in named)
 
 
@@ -213,4 +213,4 @@ def promise_left(view: View) -> float:
 def gave_up(view: View) -> bool:
     """Whether the last leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
-    return former is not None and former.state != "" and not former.primary and not former.failsafe
+    return former is not None and former.has_probed and not former.primary and not former.failsafe

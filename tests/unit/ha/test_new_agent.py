@@ -1,0 +1,24 @@
+"""A former leader's new agent says "stopped" before it has probed its server, which may still be the primary."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha import early_loss
+from pgctl.ha.failover import failsafe
+from pgctl.model import failover_outcome
+from pgctl.model.member_report import MemberReport
+from pgctl.rest import schema
+from tests.scenarios import reader
+
+LEADERLESS = ["host b", "cluster failsafe a", "sync on published a,c", "memory former a leaderless 40 vanished 1"]
+
+
+@pytest.mark.parametrize(("rule", "is_believed"), [(None, False), ("down.70", True)])
+def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
+    answer = schema.status_of("a", MemberReport(state="stopped", pgctl_version="1", looked_age_s=0.2, rule=rule))
+    view = replace(reader.read(LEADERLESS), peers=(answer,))
+    assert failsafe.gave_up(view) is is_believed
+    assert failsafe.topology_void(view) is is_believed
+    assert failover_outcome.primary_retired(view.cluster, view.peers) is is_believed
+    assert (early_loss.time_to_wait(view) == 0) is is_believed
