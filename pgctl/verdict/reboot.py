@@ -12,8 +12,9 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
 from pgctl.model.picture import Source
-from pgctl.verdict import commits, failures, judge
-from pgctl.verdict.judge import Failover, Level
+from pgctl.verdict import commits, failover_forecast, failures, judge
+from pgctl.verdict.failover_forecast import Failover
+from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading
 
 
@@ -26,7 +27,8 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
     shortfall = reading.quorum_without(name, *reading.votes_in_doubt)
     if name == cluster.leader_name:
-        role = _of_leader(reading, cluster, judge.failover(replace(reading, votes=())))  # etcd has a sentence of its own
+        failover = failover_forecast.failover(replace(reading, votes=()))  # etcd has a sentence of its own
+        role = _of_leader(reading, cluster, failover)
     else:
         role = _of_standby(reading, cluster, name)
     stays_down = (f"its {each.work} would stay down: {each.message}" for each in reading.failures(name, Subject.FILES))

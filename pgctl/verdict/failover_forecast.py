@@ -1,0 +1,96 @@
+"""Says whether an automatic failover would work now, who would be promoted, and what could be lost. Pure."""
+
+from typing import NamedTuple
+
+from pgctl.model import hazards
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_outcome import Outcome
+from pgctl.primitives.units import show_bytes, show_duration, show_list
+from pgctl.verdict import failures
+from pgctl.verdict.reading import Reading
+
+
+class Failover(NamedTuple):
+    """This names the candidates of an automatic failover, best first, and says whether it would keep every commit."""
+
+    text: str
+    candidates: tuple[str, ...] = ()
+    lossless: bool = False
+
+
+WITHOUT_ANSWERS = Failover("unknown: the agents give no answer")
+
+
+def failover(reading: Reading) -> Failover:
+    """Predicts what an automatic failover would do if the leader's host were lost now, with all that runs on it."""
+    cluster = reading.cluster
+    if cluster is None:
+        # The DCS may be unreachable only from here. A member that reads it knows of a leader.
+        unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
+        is_outage = bool(unlocked) and all(unlocked) and not reading.listening
+        return Failover(
+            "not possible while the DCS does not answer" if is_outage else "unknown: this host cannot read the DCS"
+        )
+    if cluster.settings.pause:
+        return Failover("off: the cluster is in maintenance mode")
+    outcome = reading.outcome
+    if not outcome.blockers:  # every standby has an entry there, even an eligible one
+        has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
+        return Failover(f"not possible: {'no standby reports to the DCS' if has_standby else 'there is no standby'}")
+    if reading.answers and not any(answer.answered for answer in reading.answers):
+        return WITHOUT_ANSWERS
+    if not outcome.candidates and reading.in_doubt:
+        return Failover("unknown: " + "; ".join(reading.in_doubt.values()))
+    if not outcome.candidates:
+        reasons = (f"{name} {blocker.text}" for name, blocker in sorted(outcome.blockers.items()) if blocker)
+        return Failover("not possible: " + "; ".join(reasons))
+    if cluster.alarms:
+        return Failover(f"not possible: {cluster.alarms[0].problem}")
+    if cluster.leader_name and (shortfall := reading.quorum_without(cluster.leader_name)):
+        return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
+    if cluster.leader_name and reading.quorum_without(cluster.leader_name, *reading.votes_in_doubt):
+        return Failover(f"unknown: it needs etcd on {' and '.join(reading.votes_in_doubt)}, whose host does not answer")
+    if reading.votes and 2 * sum(not vote.problem for vote in reading.votes) <= len(reading.votes):
+        return Failover("unknown: too few members of etcd answer for a quorum")
+    return _ready_failover(reading, cluster, outcome)
+
+
+def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Failover:
+    """Describes a failover that would work: who would be promoted, and what could be lost."""
+    wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
+    awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
+    ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
+    if unheard := [name for name in outcome.candidates if name in reading.by_name and not reading.by_name[name].answered]:
+        ready += f", by what {show_list(unheard)} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
+    loss = _describe_loss(cluster, outcome._replace(behind=_known_loss(reading, outcome)))
+
+    leader = reading.by_name.get(reading.last_leader)
+    candidate = reading.statuses.get(outcome.candidates[0])
+    hazard = candidate and (
+        hazards.of_promotion(cluster, candidate, leader) or failures.of_promotion(reading, candidate.name)
+    )
+    if candidate is not None and hazard:
+        return Failover(f"{ready} ({loss}), but {candidate.name} {hazard}", outcome.candidates, outcome.lossless)
+    if outcome.lossless and leader is not None:
+        # Synchronous replication does not protect these two kinds of data.
+        if leader.report.async_subscriptions:
+            return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
+        if leader.report.unlogged_tables:
+            return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
+    return Failover(f"{ready} ({loss})", outcome.candidates, outcome.lossless)
+
+
+def _known_loss(reading: Reading, outcome: Outcome) -> int:
+    """Returns the bytes that the winner is known to lack. The election may have compared positions of different ages."""
+    lag = reading.picture.members[outcome.source or outcome.candidates[0]].lag
+    return min(outcome.behind, max(lag.receive or 0, lag.at_least))
+
+
+def _describe_loss(cluster: Cluster, outcome: Outcome) -> str:
+    """Says which commits the failover could lose, and why."""
+    if outcome.lossless:
+        return "synchronous: no data loss"
+    loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
+    if cluster.synchronous and cluster.local_commits:
+        return f"{cluster.local_commits} lowers synchronous_commit: {loss}"
+    return f"asynchronous: {loss}"
