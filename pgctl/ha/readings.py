@@ -80,8 +80,11 @@ def _peers(view: View) -> AskPeers | None:
 
 
 def _not_in_sync(view: ReadView) -> frozenset[str]:
-    """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited."""
-    if giving_way.why_give_way(view) is not None:
+    """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited.
+
+    In strict mode the next primary needs one of them to confirm its commits.
+    """
+    if view.settings.synchronous_mode_strict or giving_way.why_give_way(view) is not None:
         return frozenset()
     return frozenset(name for name, _ in candidates.electorate(view) if not view.cluster.sync.lists(name))
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from pgctl.ha import early_loss, irreversible, retries, superseded, vacancy
 from pgctl.ha.facts import creation
-from pgctl.ha.failover import crash_recovery, failsafe, failsafe_handover, preferred, request, serving
+from pgctl.ha.failover import crash_recovery, failsafe, failsafe_handover, last_primary, preferred, request, serving
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical, lost, wanted
@@ -29,6 +29,8 @@ OBSERVERS: tuple[Observer, ...] = (
     foreign_timeline.observe,
     creation.observe,
     crash_recovery.observe,
+    last_primary.observe,
+    last_primary.observe_crashes,
     serving.observe,
     exhaustion.observe,
     failsafe.observe,

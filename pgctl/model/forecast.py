@@ -6,7 +6,7 @@ The waiting time is not a guess: the event history records the write downtime of
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import election, hazards, holdups, replay, sync_candidate
+from pgctl.model import election, holdups, promotion_losses, replay, sync_candidate
 from pgctl.model import lsn as lsns
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
@@ -17,6 +17,7 @@ from pgctl.model.member import Member
 from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import WalLag
+from pgctl.model.promotion_losses import Kind, Wal
 from pgctl.primitives.units import show_bytes, show_duration
 
 NO_WAIT = "Writes will not pause."
@@ -82,15 +83,16 @@ def of_switchover(
     """The forecast of a switchover or failover."""
     plan = switchover_steps(cluster, request, statuses)
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
+    lost = _lost_beside_wal(cluster, request, statuses)
     if request.switchover:
-        lost = (*_slots_at_risk(cluster, request, statuses), *hazards.losses(statuses.get(cluster.leader_name or "")))
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
+    also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
         loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
         waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
-        return Forecast(action, steps, waits, loss)
+        return Forecast(action, steps, waits, loss + also_lost)
     lag = _lag(cluster, statuses, candidate)
     behind = lag.at_least
     if cluster.leader is not None:
@@ -99,11 +101,11 @@ def of_switchover(
             f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
             f"At present that is {at_least if lag.receive is None else show_bytes(lag.receive)}."
         )
-        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss + also_lost)
     loss = "Anything that the former leader wrote after it last reported its position may be lost."
     if behind:
         loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
-    return Forecast(action, steps, _refused_already(candidate), loss)
+    return Forecast(action, steps, _refused_already(candidate), loss + also_lost)
 
 
 def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> WalLag:
@@ -122,11 +124,14 @@ def _refused_already(candidate: str) -> WritesWait:
     return WritesWait(f"Writes are refused already, and will resume when {candidate} is promoted.")
 
 
-def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
     best = next(iter(_candidates(cluster, request, statuses)), None)
-    if best is None or not best.unready_slots or not request.allow_slot_loss:
-        return ()
-    return (f"the logical slots that are not ready on {best.name} ({', '.join(best.unready_slots)})",)
+    leader = statuses.get(cluster.leader_name or "")
+    losses = promotion_losses.find(leader.report if leader else None, best, Wal.ALL if request.switchover else Wal.SOME)
+    waits_for_slots = request.switchover and not request.allow_slot_loss
+    left_out = Kind.UNREADY_SLOTS if waits_for_slots else Kind.COMMITS
+    return tuple(loss.what for loss in losses if loss.kind is not left_out)
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:

@@ -96,13 +96,6 @@ def untried(member: PeerStatus) -> str | None:
     return f"has not tried {count} of its databases yet" if count else None
 
 
-def losses(leader: PeerStatus | None) -> tuple[str, ...]:
-    """What no promotion keeps, whichever standby it is of."""
-    tables = (leader.report.unlogged_tables or ()) if leader else ()
-    more = " and others" if len(tables) > 1 else ""
-    return (f"the rows of unlogged tables ({tables[0]}{more})",) if tables else ()
-
-
 def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:
     """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
     if leader is None or leader.report.failed_trials is None:

@@ -164,6 +164,13 @@ class SettingsCopy(NamedTuple):
     written: float
 
 
+class BackendCrashes(NamedTuple):
+    """So many `times` a process of a member's primary crashed, the `last` time at these seconds since 1970."""
+
+    times: int = 0
+    last: float = 0.0
+
+
 class Member(NamedTuple):
     """One `members/<name>` document. Absent fields are None."""
 
@@ -205,6 +212,8 @@ class Member(NamedTuple):
     """Logical slots whose consumers could not continue if this standby were promoted now."""
     hazard: str = ""
     """The `hazards.Hazard` why this standby would be a bad primary with all WAL."""
+    backend_crashes: BackendCrashes = BackendCrashes()
+    """This member's part of the cluster's present series of crashes: see `crash_series`."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
     upgrade: UpgradeProgress | None = None

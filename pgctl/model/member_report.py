@@ -82,6 +82,8 @@ class MemberReport(NamedTuple):
     disk: Mapping[str, DiskSpace] | None = None
     """The file systems of `data` and, if that is another one, of `pg_wal`."""
     kept_data: tuple[KeptData, ...] | None = None
+    unmanaged_slots: tuple[str, ...] | None = None
+    """Its replication slots that no agent copies to another member, such as those in `ignore_slots`."""
     wraparound: Wraparound | None = None
     probe: ProbeTrouble | None = None
     """None also if the probe has no trouble."""

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, PendingParameter, RejectedParameter
+from pgctl.model.observations import Subscription
 from pgctl.model.serving import ProbeResult, Wraparound
 from pgctl.model.timeline import TimelineHistory
 
@@ -246,6 +247,8 @@ class ServerState:
     synchronous_commit: str = "on"
     local_commits: str = ""
     """What lowers synchronous_commit so that commits wait for no standby, in words: the server, a database or a role."""
+    async_subscriptions: tuple[Subscription, ...] | None = ()
+    """A primary's subscriptions that confirm rows before a standby has them; None if their catalog is locked."""
     commits_wait: bool = False
     """A commit waits for a synchronous standby."""
     checkpointer_idle: bool = True

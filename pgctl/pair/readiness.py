@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model import hazards, membership, partner
+from pgctl.model import hazards, membership, partner, promotion_losses
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
 from pgctl.model.hazards import Hazard
@@ -136,7 +136,7 @@ def hazard(pair: Pair, link: Link) -> str | None:
 def losses(primary: Report) -> tuple[str, ...]:
     """Returns what a planned switch away from this primary loses."""
     slots = (f"the logical slots ({', '.join(primary.logical_slots)})",) if primary.logical_slots else ()
-    return (*slots, *hazards.losses(_as_status(primary)))
+    return (*slots, *promotion_losses.of_any_switchover(_as_status(primary).report))
 
 
 def _as_status(report: Report) -> PeerStatus:

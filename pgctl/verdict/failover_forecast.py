@@ -2,16 +2,17 @@
 
 from typing import NamedTuple
 
-from pgctl.model import hazards
+from pgctl.model import hazards, promotion_losses
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
+from pgctl.model.promotion_losses import Kind, Loss
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict import failures
 from pgctl.verdict.reading import Reading
 
 
 class Failover(NamedTuple):
-    """This names the candidates of an automatic failover, best first, and says whether it would keep every commit."""
+    """This names the candidates of an automatic failover, best first, and says whether it would lose nothing."""
 
     text: str
     candidates: tuple[str, ...] = ()
@@ -62,22 +63,16 @@ def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Fai
     ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
     if unheard := [name for name in outcome.candidates if name in reading.by_name and not reading.by_name[name].answered]:
         ready += f", by what {show_list(unheard)} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
-    loss = _describe_loss(cluster, outcome._replace(behind=_known_loss(reading, outcome)))
 
     leader = reading.by_name.get(reading.last_leader)
     candidate = reading.statuses.get(outcome.candidates[0])
     hazard = candidate and (
         hazards.of_promotion(cluster, candidate, leader) or failures.of_promotion(reading, candidate.name)
     )
-    if candidate is not None and hazard:
-        return Failover(f"{ready} ({loss}), but {candidate.name} {hazard}", outcome.candidates, outcome.lossless)
-    if outcome.lossless and leader is not None:
-        # Synchronous replication does not protect these two kinds of data.
-        if leader.report.async_subscriptions:
-            return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
-        if leader.report.unlogged_tables:
-            return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
-    return Failover(f"{ready} ({loss})", outcome.candidates, outcome.lossless)
+    losses = promotion_losses.of_failover(leader.report if leader else None, candidate, keeps_commits=outcome.lossless)
+    loss = _describe_losses(cluster, losses, _known_loss(reading, outcome))
+    caveat = f", but {candidate.name} {hazard}" if candidate is not None and hazard else ""
+    return Failover(f"{ready} ({loss}){caveat}", outcome.candidates, lossless=not losses)
 
 
 def _known_loss(reading: Reading, outcome: Outcome) -> int:
@@ -86,11 +81,19 @@ def _known_loss(reading: Reading, outcome: Outcome) -> int:
     return min(outcome.behind, max(lag.receive or 0, lag.at_least))
 
 
-def _describe_loss(cluster: Cluster, outcome: Outcome) -> str:
-    """Says which commits the failover could lose, and why."""
-    if outcome.lossless:
+def _describe_losses(cluster: Cluster, losses: tuple[Loss, ...], behind: int) -> str:
+    """Says what the failover could lose. `behind` are the bytes of WAL that the winner is known to lack."""
+    if not losses:
         return "synchronous: no data loss"
-    loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
+    clauses = ", and ".join(_describe_loss(loss, behind) for loss in losses)
+    if not any(loss.kind is Kind.COMMITS for loss in losses):
+        return f"synchronous, but {clauses}"
     if cluster.synchronous and cluster.local_commits:
-        return f"{cluster.local_commits} lowers synchronous_commit: {loss}"
-    return f"asynchronous: {loss}"
+        return f"{cluster.local_commits} lowers synchronous_commit: {clauses}"
+    return f"asynchronous: {clauses}"
+
+
+def _describe_loss(loss: Loss, behind: int) -> str:
+    if loss.kind is Kind.COMMITS and behind:
+        return f"{show_bytes(behind)} of WAL would be lost"
+    return "unlogged tables are emptied" if loss.kind is Kind.UNLOGGED_ROWS else f"{loss.what} may be lost"

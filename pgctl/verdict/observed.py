@@ -2,9 +2,9 @@
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
-from pgctl.model import agent_links, error_messages
+from pgctl.model import agent_links, crash_series, error_messages
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
 from pgctl.model.member_report import MemberReport
@@ -32,9 +32,13 @@ def _reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
 
 def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
+    series = crash_series.counts(reading.cluster, reading.now.timestamp()) if reading.cluster else {}
+    explained = series if len(series) > 1 else {}
+    if explained:
+        yield _crashes_follow_primary(reading, series)
     for answer in reading.answers:
         said = answer.report.errors_about(Subject.CRASH)
-        if any(error.times >= REPEATED_CRASHES for error in said):
+        if answer.name not in explained and any(error.times >= REPEATED_CRASHES for error in said):
             remedy = (
                 "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
                 "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
@@ -43,6 +47,18 @@ def crashes(reading: Reading) -> Iterator[Finding]:
             yield Finding(
                 f"the server of {answer.name} keeps crashing", "its log says so", remedy, answer.name, None, cause, follows
             )
+
+
+def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Finding:
+    leader = reading.by_name.get(reading.last_leader)
+    counted = ", ".join(f"{times} on {name}" for name, times in series.items())
+    return Finding(
+        "crashes follow the primary from member to member, so a query is the likely cause",
+        f"a server process of the primary has crashed {sum(series.values())} times ({counted})",
+        'find the statement after "Failed process was running" in the server\'s log, and keep the application from retrying '
+        "it. Signal 9 usually means that it ran out of memory. A failover does not help",
+        cause=error_messages.show(leader.report.errors_about(Subject.CRASH), reading.now) if leader else "",
+    )
 
 
 def checksums(reading: Reading) -> Iterator[Finding]:

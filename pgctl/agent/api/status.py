@@ -11,6 +11,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
+from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
@@ -126,6 +127,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         archive_failure=server.archive_failure,
         disk=_disk(view),
         kept_data=tuple(irreversible.left_to_operator(view)),
+        unmanaged_slots=wanted_slots.unmanaged(view),
         wraparound=server.wraparound,
         probe=_probe(view),
         wal_end=awaited.own_end(view),

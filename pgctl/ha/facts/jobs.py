@@ -3,11 +3,11 @@
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import awaited, crash_recovery
+from pgctl.ha.failover import awaited, giving_way
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import ReinitRequest, RestartRequest, View, was_read
+from pgctl.ha.types.view import ReadView, ReinitRequest, RestartRequest, View, was_read
 from pgctl.model.server import Phase
 
 
@@ -31,8 +31,8 @@ def starting_as_primary(view: View) -> bool:
     "the start of the primary is overdue",
     "no start of a primary is overdue",
 )
-def primary_start_overdue(view: View) -> bool:
-    return view.job is not None and isinstance(view.job.job, StartPrimary) and crash_recovery.overdue(view)
+def primary_start_overdue(view: ReadView) -> bool:
+    return view.job is not None and isinstance(view.job.job, StartPrimary) and giving_way.recovery_overdue(view)
 
 
 @fact("this member is creating the cluster", "this member is not creating the cluster")

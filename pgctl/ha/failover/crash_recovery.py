@@ -5,14 +5,15 @@ started at once, and others take over when that has not helped:
 
 * it failed to start MAX_STARTS times, or crashed CRASHES times within SPAN: another try would not help;
 * it is not up within `primary_start_timeout` (0: do not even try);
-* with synchronous replication nothing is lost by a failover, so there it has QUICK seconds at most;
+* with synchronous replication it has QUICK seconds at most, unless a failover would do harm;
 * the same limit holds for a clone that is not consistent yet, as after the promotion of a standby cluster whose leader was
   just rewound;
-* with `failover_on_crash`, a standby is ready and would lose nothing, and recovery is the slower way. That is clear at once
+* with `failover_on_crash`, a standby is ready and would do no harm, and recovery is the slower way. That is clear at once
   if there is much WAL to replay. Otherwise recovery gets BRIEF seconds, as only a try shows how slow the disk is;
 * its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
 
-In each case the leader keeps waiting if no other member can take over.
+In each case the leader keeps waiting if no other member can take over. `giving_way` says what counts as harm, and when
+repeated crashes are no reason to move.
 
 A promotion has the same time, but never less than QUICK seconds. It may have much to replay, and a server that is stopped
 begins that again; so it is given up only for a member that could accept writes at once.

@@ -2,22 +2,34 @@
 
 from pgctl.ha.failover import crash_recovery, takeover
 from pgctl.ha.failover.crash_recovery import CRASHES, MAX_STARTS, Downtime
+from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
-from pgctl.model import replay
+from pgctl.model import crash_series, membership, promotion_losses, replay, sync_eligibility
+from pgctl.model.events import LEADER_CHANGES
+from pgctl.model.member import BackendCrashes
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import Phase
 from pgctl.primitives.units import show_duration
 
 
 def failover_is_better(view: ReadView) -> bool:
-    """Returns whether a failover is quicker than the crash recovery here, and loses nothing that the recovery would keep."""
-    if crash_recovery.failover_quicker_in(view) != 0 or view.cluster.upgrade.open or view.cluster.upgrade.keeper:
+    """Returns whether a failover is quicker than the crash recovery here, and is known to do no harm."""
+    cluster = view.cluster
+    if crash_recovery.failover_quicker_in(view) != 0 or cluster.upgrade.open or cluster.upgrade.keeper or cluster.alarms:
         return False
-    outcome = takeover.outcome(view)
-    winner = next((peer for peer in view.peers or () if peer.name in outcome.candidates[:1]), None)
-    if winner is None or not outcome.lossless:
+    winner = _winner(view)
+    losses_are_known = view.recall(LastPrimary).report.async_subscriptions is not None
+    if winner is None or not losses_are_known or _failover_does_harm(view):
         return False
-    return not (winner.hazard or winner.unready_slots or replay.steps(winner.lsn, winner.replayed))
+    is_ready = not (winner.hazard or replay.steps(winner.lsn, winner.replayed))
+    return is_ready and _former_primary_is_back(view) and not _crashes_follow_primary(view)
+
+
+def recovery_overdue(view: ReadView) -> bool:
+    """Returns whether the server should be up by now."""
+    return crash_recovery.overdue(view) and view.since(view.recall(Downtime).since) >= _allowance(view)
 
 
 def why_give_way(view: ReadView) -> str | None:
@@ -26,10 +38,10 @@ def why_give_way(view: ReadView) -> str | None:
     crashes = downtime.crashes
     if retries.start_failures >= MAX_STARTS:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
-    if len(crashes) >= CRASHES:
+    if len(crashes) >= CRASHES and not _sits_out_crashes(view):
         return f"it crashed {len(crashes)} times within {show_duration(view.now - crashes[0])}"
-    if crash_recovery.overdue(view):
-        return f"it is not up within {show_duration(crash_recovery.allowance(view))}"
+    if recovery_overdue(view):
+        return f"it is not up within {show_duration(_allowance(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:
@@ -37,3 +49,62 @@ def why_give_way(view: ReadView) -> str | None:
     if not own_data.overtaken(view):
         return None
     return f"it {own_data.assessment(view).evidence}" if own_data.stale(view) else "it lacks WAL of the last primary"
+
+
+def _allowance(view: ReadView) -> float:
+    """Returns the seconds that the server has to come up. A crash recovery is not cut short for a harmful failover."""
+    is_recovering = view.recall(Downtime).needs_recovery and view.server.phase is Phase.STARTING
+    if is_recovering and _failover_does_harm(view):
+        return view.settings.primary_start_timeout
+    return crash_recovery.allowance(view)
+
+
+def _winner(view: ReadView) -> PeerStatus | None:
+    first = takeover.outcome(view).candidates[:1]
+    return next((peer for peer in view.peers or () if peer.name in first), None)
+
+
+def _failover_does_harm(view: ReadView) -> bool:
+    """Returns whether the members' answers show that it would lose what crash recovery keeps, or that commits would wait."""
+    winner = _winner(view)
+    if winner is None:
+        return False
+    primary = view.recall(LastPrimary).report
+    losses = promotion_losses.of_failover(primary, winner, keeps_commits=takeover.outcome(view).lossless)
+    return any(loss.survives_crash_recovery for loss in losses) or not _commits_continue(view, winner)
+
+
+def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
+    """Returns whether the winner could commit without this member, which first needs its crash recovery and a rewind."""
+
+    def could_confirm(peer: PeerStatus) -> bool:
+        streams_from_winner = not peer.tags.nostream and peer.tags.replicatefrom in (None, view.me, winner.name)
+        is_close = peer.timeline == winner.timeline and not replay.steps(winner.lsn, peer.replayed or peer.lsn)
+        return peer.reachable and streams_from_winner and is_close and sync_eligibility.may_be_synchronous(peer)
+
+    others = (peer for peer in view.peers or () if peer.name not in (view.me, winner.name))
+    return not view.settings.synchronous_mode_strict or any(map(could_confirm, others))
+
+
+def _former_primary_is_back(view: ReadView) -> bool:
+    """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
+    changes = (event for event in reversed(view.cluster.journal.events) if event.what in LEADER_CHANGES - {"lead"})
+    last = next((event for event in changes if not event.failed), None)
+    if last is None or last.what != "failover" or last.source in view.recall(LastPrimary).followers:
+        return True
+    return all(member.name != last.source for member in membership.with_silent(view.cluster))
+
+
+def _crashes_follow_primary(view: ReadView) -> bool:
+    """Returns whether backends have lately crashed both here and on an earlier primary. Another move would not help."""
+    elsewhere = crash_series.counts(view.cluster, view.wall).keys() - {view.me}
+    return bool(elsewhere) and view.recall(BackendCrashes).times > 0
+
+
+def _sits_out_crashes(view: ReadView) -> bool:
+    """Returns whether a query may be what crashes the server again and again, and a failover is no way out.
+
+    Without synchronous replication any failover may lose commits, and the operator has accepted that.
+    """
+    is_harmful = view.settings.synchronous and view.recall(BackendCrashes).times > 0 and _failover_does_harm(view)
+    return is_harmful or _crashes_follow_primary(view)

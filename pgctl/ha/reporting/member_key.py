@@ -19,7 +19,7 @@ from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import holdups, replay, sync_eligibility
 from pgctl.model.cluster import Status
-from pgctl.model.member import Member, Role, State
+from pgctl.model.member import BackendCrashes, Member, Role, State
 from pgctl.model.server import Phase
 from pgctl.primitives.units import show_bytes
 
@@ -196,6 +196,7 @@ def member(view: ReadView) -> Member:
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
         hazard=view.hazard,
+        backend_crashes=view.recall(BackendCrashes),
         archive_problems=archive_problems(view),
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.of_leader(view),

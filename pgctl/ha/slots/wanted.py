@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.ha.derived import derived
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State, slot_name
-from pgctl.model.server import Slot
+from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import WantedSlot
 from pgctl.model.settings import Settings
 from pgctl.model.values import pair as pair_setting
@@ -220,6 +220,26 @@ def ignored(view: ReadView, slot: Slot) -> bool:
         matcher and all(own.get(key) == value for key, value in matcher.items() if key in own)
         for matcher in view.settings.ignore_slots
     )
+
+
+def unmanaged(view: View) -> tuple[str, ...] | None:
+    """Returns the usable slots here that no agent copies to another member, or None if they are unknown.
+
+    A standby's logical slot counts only if PostgreSQL synchronizes it. Any other may be left from its time as a primary.
+    """
+    known = as_last_read(view)
+    if known is None or not view.server.queried:
+        return None
+    managed = {*owners(known), *known.cluster.status.retain_slots, *permanent(view)}
+
+    def is_for_client(slot: Slot) -> bool:
+        if slot.temporary or slot.wal_status == "lost" or known.cluster.upgrade.keeps(slot.name):
+            return False
+        if slot.type == LOGICAL:
+            return view.server.phase is Phase.PRIMARY or slot.synced
+        return ignored(known, slot)  # the agent drops any other physical slot once its client is gone
+
+    return tuple(slot.name for slot in view.server.slots if slot.name not in managed and is_for_client(slot))
 
 
 def positions(view: View) -> dict[str, int]:

@@ -9,7 +9,17 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
 from pgctl.model import addresses, events
 from pgctl.model.documents import tags
-from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy, Stage
+from pgctl.model.member import (
+    BackendCrashes,
+    FailedStart,
+    Member,
+    MemberName,
+    PendingParameter,
+    Role,
+    ScheduledRestart,
+    SettingsCopy,
+    Stage,
+)
 from pgctl.model.server import UNANSWERED
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import json_values
@@ -55,6 +65,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         warnings=json_values.texts(own.get("warnings")),
         unready_slots=json_values.texts(own.get("unready_slots")),
         hazard=json_values.text(own.get("hazard")) or "",
+        backend_crashes=json_values.record(BackendCrashes, json_values.fields(own.get("crashes"))),
         archive_problems=json_values.texts(own.get("archive")),
         upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
         settings_copy=_read_copy(own.get("settings")),
@@ -108,6 +119,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
         "hazard": member.hazard,
+        "crashes": member.backend_crashes._asdict() if member.backend_crashes.times else None,
         "archive": list(member.archive_problems),
         "upgrade": member.upgrade._asdict() if member.upgrade else None,
         "settings": member.settings_copy._asdict() if member.settings_copy else None,

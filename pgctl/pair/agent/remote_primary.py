@@ -6,7 +6,7 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.replication import remote_primary
-from pgctl.model import hazards
+from pgctl.model import hazards, promotion_losses
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.lsn import Lsn
@@ -66,9 +66,9 @@ def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str 
     try:
         recorded = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())
     except ServerError as error:
-        return f"could not read its catalogs ({error.message})", hazards.losses(own)
+        return f"could not read its catalogs ({error.message})", promotion_losses.of_any_switchover(own.report)
     remote = PeerStatus(remote_primary.NAME, True, report=recorded)
-    return hazards.of_promotion(cluster, own, remote) or hazards.untried(own), hazards.losses(own)
+    return hazards.of_promotion(cluster, own, remote) or hazards.untried(own), promotion_losses.of_any_switchover(own.report)
 
 
 def _recorded_collations(instance: Instance) -> dict[str, str]:

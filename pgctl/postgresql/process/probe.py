@@ -17,7 +17,7 @@ from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, rewinding, without_session
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.sql import connection, queries, wraparound
+from pgctl.postgresql.sql import connection, observations, queries, wraparound
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump
 from pgctl.primitives.errors import ServerError
@@ -177,7 +177,8 @@ class Probe:
                 conn = self.connection(self._instance, deadline)
                 row = queries.read_state(conn, deadline)
                 ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
-                state = replace(self._state(postmaster, row), wraparound=ages)
+                subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
+                state = replace(self._state(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
                 self._last = holdups.with_replay(state, row, conn, deadline)
                 return self._last
             except (NoAnswer, SessionRefused) as error:

@@ -1,13 +1,13 @@
 """Reads from the catalogs what would not survive a promotion.
 
-No cycle does that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
+No cycle may wait for that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
 """
 
 from typing import NamedTuple
 
 from pgctl.model.member_report import MemberReport
 from pgctl.model.observations import ChecksumFailures, Limit, Subscription
-from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.units import Instant
 
 _SUBSCRIPTIONS = """
@@ -82,6 +82,15 @@ def subscription_workers(conn: Connection, deadline: Instant) -> dict[str, Worke
     """Returns the subscriptions that should be running on this server. Raises ServerError."""
     sql = _WORKERS.format(errors=_WORKER_ERRORS if conn.server_version >= 150000 else "0")
     return {name: Worker(*row) for name, *row in conn.rows(sql, None, deadline)}
+
+
+def async_subscriptions(conn: Connection, deadline: Instant) -> tuple[Subscription, ...] | None:
+    """Returns the subscriptions that wait for no standby, or None if their catalog is locked. Raises ServerError."""
+    try:
+        rows = conn.rows(f"SET LOCAL lock_timeout = '10ms'; {_SUBSCRIPTIONS}", None, deadline)
+    except QueryFailed:
+        return None
+    return tuple(Subscription(*row) for row in rows)
 
 
 def checksum_failures(conn: Connection, deadline: Instant) -> tuple[ChecksumFailures, ...]:

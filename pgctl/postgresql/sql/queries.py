@@ -54,6 +54,7 @@ SELECT json_build_object(
                              split_part(item, '=', 2)) ORDER BY setdatabase, setrole)
                     FROM pg_db_role_setting, unnest(setconfig) item
                     WHERE split_part(item, '=', 1) = 'synchronous_commit'),
+  'may_subscribe', NOT r.recovery AND EXISTS (SELECT FROM pg_replication_origin),
   'version', current_setting('server_version_num'),
   'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
   'checkpoint_timeline', c.timeline_id,

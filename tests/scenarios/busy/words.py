@@ -9,8 +9,10 @@ job prepare                                    the primary still serves, while i
 from dataclasses import replace
 
 from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types.jobs import Owns, Stop
+from pgctl.model.member_report import MemberReport
 from tests.scenarios.reader import NOW
 
 JOBS = {"prepare": Stop(checkpoint=True, handover=True, optional=True)}
@@ -28,6 +30,7 @@ def unchecked(draft, words):
 def crashed(draft, words):
     draft.cluster = draft.cluster._replace(settings=draft.cluster.settings._replace(failover_on_crash=True))
     draft.memory = draft.memory.put(Downtime(since=NOW - float(words.first()), needs_recovery=True))
+    draft.memory = draft.memory.put(LastPrimary(MemberReport(unmanaged_slots=(), async_subscriptions=())))
 
 
 def job(draft, words):

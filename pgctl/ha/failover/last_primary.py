@@ -1,0 +1,55 @@
+"""Remembers what the primary here had while it served, because a crashed server cannot be asked. Pure."""
+
+from typing import NamedTuple
+
+from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.types.view import View, as_last_read
+from pgctl.model import crash_series
+from pgctl.model.member import BackendCrashes, State
+from pgctl.model.member_report import NO_REPORT, MemberReport
+from pgctl.model.server import Phase, Postmaster
+
+
+class LastPrimary(NamedTuple):
+    report: MemberReport = NO_REPORT
+    """It has the fields that `promotion_losses` reads. They are None until this agent has seen them."""
+    followers: frozenset[str] = frozenset()
+    """These members have run on its timeline, so none of them is still being rewound."""
+    postmaster: Postmaster | None = None
+    """It is None once the server has been seen down or starting."""
+
+
+def observe(view: View) -> LastPrimary:
+    server = view.server
+    last = view.recall(LastPrimary)
+    known = as_last_read(view)
+    if known is None or server.phase is Phase.STANDBY:
+        return LastPrimary()
+    if server.phase in (Phase.DOWN, Phase.STARTING):
+        return last._replace(postmaster=None)
+    if not server.queried:
+        return last
+    report = MemberReport(unmanaged_slots=wanted_slots.unmanaged(view), async_subscriptions=server.async_subscriptions)
+    running = (member for member in known.cluster.members if member.state == State.RUNNING)
+    followers = {member.name for member in running if member.timeline == server.timeline}
+    return LastPrimary(report, last.followers | followers, server.postmaster)
+
+
+def observe_crashes(view: View) -> BackendCrashes:
+    """Counts a crash if the same postmaster starts its server again. A new agent continues with the count in its key."""
+    crashes = view.recall(BackendCrashes)
+    cluster = view.last_read
+    if cluster is None:
+        return crashes
+    if view.memory.cluster is None and (own := cluster.member(view.me)) is not None:
+        crashes = own.backend_crashes
+    if crashes.times and not crash_series.is_recent(crashes.last, view.wall) and not crash_series.counts(cluster, view.wall):
+        crashes = BackendCrashes()
+    before = view.recall(LastPrimary).postmaster
+    present = view.server.postmaster
+    has_survived = (
+        before is not None and present is not None and (before.pid, before.started) == (present.pid, present.started)
+    )
+    if has_survived and view.server.phase is Phase.STARTING:
+        return BackendCrashes(crashes.times + 1, round(view.wall, 3))
+    return crashes
