@@ -21,7 +21,7 @@ from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import disk_space, login, rewind_source
+from pgctl.postgresql.operations import disk_space, login, rewind_source, rewind_undo
 from pgctl.postgresql.process import fallback, permissions, rewinding
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
@@ -50,6 +50,7 @@ _CAUSES = (
 )  # fmt: skip
 _OF_SOURCE = (
     r"could not connect|connection to server|server closed the connection|terminating connection|could not (send|receive)"
+    r"|SSL SYSCALL error|SSL connection has been closed"
     r"|could not (run query|clear search_path|prepare|fetch|translate host name)|error running query"
     r"|pg_rewind: fatal: (FATAL:|timeout expired|fe_sendauth|SSL|could not make a writable)"
 )
@@ -66,12 +67,16 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     postmasters.end_orphans(instance)
     postmasters.remove_empty_locks(instance)
     permissions.restrict(instance)
-    archive.archive_ready_segments(instance)
+    is_untouched = not rewinding.cut_short(instance.data_dir)  # otherwise pg_wal has parts of another server's files
+    if is_untouched:
+        archive.archive_ready_segments(instance)
     config_files.signals(instance, standby=False)
     try:
         with _own_log_kept(instance):
-            if control is not None and (not control.cleanly_stopped or _goes_further(instance, control)):
+            if is_untouched and control is not None and (not control.cleanly_stopped or _goes_further(instance, control)):
                 _finish_recovery(instance)
+            if is_untouched:
+                rewind_undo.prepare(instance, source)
             # The leader of a synchronous cluster chooses the moment itself (`ha.sync.first_checkpoint`).
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
             _run(disk_space.guarded_in_place(instance), source, timeline, conf)
@@ -156,7 +161,8 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
             missing = None if done.ok or changed else re.search(_MISSING_SEGMENT, said)
             if missing is None or not rewind_source.fetch_wal(instance, source, missing[1]):
                 break
-    if not done.ok and not changed and re.search(_OF_SOURCE, said) and "No such file" not in said:
+    is_repeatable = not changed or rewind_undo.is_possible(instance.data_dir)
+    if not done.ok and is_repeatable and re.search(_OF_SOURCE, said) and "No such file" not in said:
         # That says nothing of these data, and a clone needs the same source.
         raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.quote, hint=hint_for(said))
     if not done.ok:

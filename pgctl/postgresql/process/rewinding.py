@@ -3,10 +3,10 @@
 pg_control does not show that, as pg_rewind writes it last, and pg_rewind would remove a mark in the data directory. So the
 mark lies beside it. It holds the inode of pg_control, so that it does not apply to other data. Source: pg_rewind.c.
 
-A second pg_rewind from the same server on the same timeline changes the same blocks, or more. Another server may share more
-WAL with these data. A rewind from it may change fewer blocks, and leave some changes of the first rewind.
+`operations.rewind_undo` lets another rewind repair such data.
 """
 
+import shutil
 from pathlib import Path
 
 from pgctl.model.timeline import Parting
@@ -25,6 +25,15 @@ def mark(data_dir: Path, timeline: int) -> None:
 def unmark(data_dir: Path) -> None:
     """Removes the mark when pg_rewind has finished. Raises ServerError."""
     files.remove_if_there(_path(data_dir))
+    remove_undo_files(data_dir)
+
+
+def undo_directory(data_dir: Path) -> Path:
+    return files.beside(data_dir, "before-rewind")
+
+
+def remove_undo_files(data_dir: Path) -> None:
+    shutil.rmtree(undo_directory(data_dir), ignore_errors=True)
 
 
 def cut_short(data_dir: Path) -> bool:
@@ -32,7 +41,10 @@ def cut_short(data_dir: Path) -> bool:
 
 
 def parting(data_dir: Path, timeline: int) -> Parting:
-    """Whether a rewind from a server on `timeline` would repair the half-rewound data."""
+    """Whether a rewind from a server on `timeline` would repair half-rewound data that cannot be undone.
+
+    The same server on the same timeline changes the same blocks, or more. Another one may leave some changes of the first.
+    """
     return Parting.SEEN_BY_REWIND if _marked(data_dir)[1:] == [str(timeline)] else Parting.HALF_REWOUND
 
 

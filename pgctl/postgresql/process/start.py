@@ -55,6 +55,7 @@ def start(
     every second. If the server fails in a language other than English, it is started once more in English to learn why.
     """
     rewinding.check(instance.data_dir)
+    rewinding.remove_undo_files(instance.data_dir)  # they are of other data, or outdated by this start
     permissions.restrict(instance)
     if conf.standby and (control := controldata.read_if_possible(instance)):
         truncated.repair(instance, control)

@@ -8,6 +8,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding
 from pgctl.postgresql.wal import resets, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
@@ -19,7 +20,7 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
     """See `Server.upstream_history`."""
     found = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
     if rewinding.cut_short(instance.data_dir):
-        return found._replace(parted=rewinding.parting(instance.data_dir, found.timeline))
+        return found._replace(parted=rewind_undo.parting(instance.data_dir, found))
     control = controldata.read(instance)
     with suppress(ServerError):  # the rewind role may be refused; `missing_wal.find` then reports nothing either
         if resets.separates(instance, upstream, control, deadline):

@@ -36,6 +36,7 @@ from pgctl.postgresql.operations import (
     restored_by_hand,
     rewind,
     rewind_source,
+    rewind_undo,
     set_aside,
 )
 from pgctl.postgresql.operations import promote as promotion
@@ -600,6 +601,7 @@ class Server:
         """
         replaced_data.check_rewind(self._instance.data_dir)
         timeline = rewind_source.check(self.configured(conf), source)
+        rewind_undo.undo(self.configured(conf), source)
         before()
         if self.is_running():
             self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)), patient=True)

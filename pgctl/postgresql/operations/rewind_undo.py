@@ -1,0 +1,184 @@
+"""Keeps what is needed to repeat an interrupted pg_rewind, also from a later primary.
+
+pg_rewind changes the data in four ways, and none of them outlasts `undo` and a second run:
+
+* It empties or removes the WAL here, by which it finds the changed blocks, and it replaces pg_control. `undo` puts that
+  file and the WAL since the fork back. The next source has the WAL before the fork.
+* It overwrites the blocks that were changed here since the last checkpoint before the fork. The second run overwrites them
+  again, unless its source shares more WAL with these data. Such a source is refused.
+* It adds relation files and extends them. The second run would keep those blocks, although they may have changes that its
+  source never received. `undo` removes them, by the files' former sizes.
+* It shortens or removes relation files, and replaces all other files. The second run copies these anyway.
+
+Source: PostgreSQL 15, pg_rewind's filemap.c (decide_file_action) and libpq_source.c.
+"""
+
+import json
+import logging
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.model import timeline as timelines
+from pgctl.model.lsn import Lsn
+from pgctl.model.server_config import LITTLE_WAL, Upstream
+from pgctl.model.timeline import Parting, TimelineHistory
+from pgctl.model.values import json_values
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata, rewinding
+from pgctl.postgresql.wal import segments, timeline_history
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import show_bytes
+
+log = logging.getLogger(__name__)
+
+_MOST_WAL = 1024**3
+_ANSWER_WITHIN = 15.0
+_CHECKPOINT_RECORD = 1024
+"""Bytes that a checkpoint record takes at most. It may continue in the next segment."""
+_MAIN_FORK = r"\d+(\.\d+)?"
+_ORIGIN = "origin.json"
+_SIZES = "sizes"
+_CONTROL = "pg_control"
+
+
+class _Origin(NamedTuple):
+    """The data before the first rewind. Its file is written last, and so says that the others are complete."""
+
+    timeline: int = 0
+    history: str = ""
+    fork: int = 0
+    segment_size: int = 0
+
+    def fork_with(self, source: TimelineHistory) -> Lsn | None:
+        stretches = timelines.unshared(timelines.parse(self.timeline, self.history), source)
+        return stretches[0].begin if stretches else None
+
+
+def is_possible(data_dir: Path) -> bool:
+    return _read_origin(data_dir) is not None
+
+
+def parting(data_dir: Path, source: TimelineHistory) -> Parting:
+    """Returns whether a rewind from a server with that history would repair the half-rewound data."""
+    origin = _read_origin(data_dir)
+    if origin is None:
+        return rewinding.parting(data_dir, source.timeline)
+    fork = origin.fork_with(source)
+    return Parting.SEEN_BY_REWIND if fork is not None and fork <= origin.fork else Parting.HALF_REWOUND
+
+
+def prepare(instance: Instance, source: Upstream) -> None:
+    """Copies what `undo` needs out of data that were shut down cleanly. A failure is only logged."""
+    rewinding.remove_undo_files(instance.data_dir)
+    try:
+        _keep(instance, _history_of(instance, source))
+    except ServerError as error:
+        rewinding.remove_undo_files(instance.data_dir)
+        log.warning("if this rewind is interrupted, the member may need a clone: %s", error)
+
+
+def undo(instance: Instance, source: Upstream) -> None:
+    """Makes half-rewound data fit for a rewind from `source`, but not for a start. Raises NotBegun, ServerError."""
+    data_dir = instance.data_dir
+    origin = _read_origin(data_dir) if rewinding.cut_short(data_dir) else None
+    if origin is None:
+        return
+    fork = origin.fork_with(_history_of(instance, source))
+    if fork is None or fork > origin.fork:
+        raise NotBegun(f'"{source.name}" cannot finish the rewind that was begun with another server')
+    instance.progress("undoing the interrupted rewind")
+    kept = rewinding.undo_directory(data_dir)
+    with files.writing(data_dir):
+        _remove_added_blocks(data_dir)
+        _put_back_wal(instance, origin)
+        with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place, because the mark names its inode
+            control.write((kept / _CONTROL).read_bytes())
+        files.remove_if_there(data_dir / "backup_label")
+        _write_record(data_dir, origin._replace(fork=fork))
+
+
+def _history_of(instance: Instance, source: Upstream) -> TimelineHistory:
+    try:
+        return timeline_history.remote(instance, source, controldata.identifier(instance), instance.after(_ANSWER_WITHIN))
+    except ServerError as error:
+        raise NotBegun(f'could not read the timeline history of "{source.name}"', detail=str(error)) from error
+
+
+def _keep(instance: Instance, source: TimelineHistory) -> None:
+    control = controldata.read(instance)
+    own = timeline_history.of(instance, control.last_timeline) if control else None
+    size = segments.size(instance)
+    if control is None or own is None or not size:
+        raise ServerError("pg_control or pg_wal is incomplete")
+    origin = _Origin(own.timeline, timelines.show(own), segment_size=size)
+    fork = origin.fork_with(source)
+    if fork is None:
+        return  # pg_rewind will change nothing
+    end = max(control.checkpoint_lsn + _CHECKPOINT_RECORD, control.minimum_recovery_lsn or 0)
+    names = [name for name in segments.names(instance) if fork - size < segments.start_of(name, size) <= end]
+    disk = files.disk_room(instance.data_dir)
+    needed = len(names) * size
+    if needed > _MOST_WAL or disk is None or disk.free < 4 * (needed + LITTLE_WAL):
+        raise ServerError(f"its {show_bytes(needed)} of WAL since the fork are too much to keep a copy")
+    kept = rewinding.undo_directory(instance.data_dir)
+    with files.writing(kept):
+        kept.mkdir(mode=0o700)
+        for name in names:
+            _copy_durably(instance.wal_dir / name, kept / name)
+        _copy_durably(instance.data_dir / files.PG_CONTROL, kept / _CONTROL)
+        _write_record(instance.data_dir, origin._replace(fork=fork))
+
+
+def _copy_durably(source: Path, target: Path) -> None:
+    shutil.copy(source, target)
+    with open(target, "rb") as copy:
+        os.fsync(copy.fileno())
+
+
+def _write_record(data_dir: Path, origin: _Origin) -> None:
+    kept = rewinding.undo_directory(data_dir)
+    files.write(kept / _SIZES, "".join(f"{name} {size}\n" for name, size in _relation_files(data_dir)), 0o600)
+    files.write(kept / _ORIGIN, json.dumps(origin._asdict()), 0o600)
+
+
+def _read_origin(data_dir: Path) -> _Origin | None:
+    text = files.read_own(rewinding.undo_directory(data_dir) / _ORIGIN)
+    origin = json_values.record(_Origin, json_values.fields(json_values.load(text or "")))
+    return origin if origin.timeline and origin.segment_size else None
+
+
+def _relation_files(data_dir: Path) -> Iterator[tuple[str, int]]:
+    """Yields the name and size of each file that pg_rewind copies by blocks. Raises OSError."""
+    in_tablespaces = data_dir.glob(f"pg_tblspc/[0-9]*/PG_{files.known_major(data_dir)}_*/[0-9]*")
+    is_main_fork = re.compile(_MAIN_FORK).fullmatch
+    for directory in filter(Path.is_dir, (data_dir / "global", *data_dir.glob("base/[0-9]*"), *in_tablespaces)):
+        relative = directory.relative_to(data_dir)
+        with os.scandir(directory) as entries:
+            yield from ((f"{relative}/{entry.name}", entry.stat().st_size) for entry in entries if is_main_fork(entry.name))
+
+
+def _remove_added_blocks(data_dir: Path) -> None:
+    lines = (rewinding.undo_directory(data_dir) / _SIZES).read_text(encoding="utf-8").splitlines()
+    former_sizes = {name: int(size) for name, _, size in (line.rpartition(" ") for line in lines)}
+    for name, size in _relation_files(data_dir):
+        if name not in former_sizes:
+            (data_dir / name).unlink()
+        elif size > former_sizes[name]:
+            os.truncate(data_dir / name, former_sizes[name])
+
+
+def _put_back_wal(instance: Instance, origin: _Origin) -> None:
+    """Also removes the segments that were copied in part, so that the rewind fetches them if it needs them."""
+    kept = rewinding.undo_directory(instance.data_dir)
+    for name in segments.names(instance):
+        if (instance.wal_dir / name).stat().st_size != origin.segment_size:
+            (instance.wal_dir / name).unlink()
+    for name in segments.names_in(kept):
+        shutil.copy(kept / name, instance.wal_dir / name)
+    if origin.history:
+        files.write(instance.wal_dir / f"{origin.timeline:08X}.history", origin.history)
