@@ -32,6 +32,12 @@ RECOVERIES = (0.5, 3.0, 10.0, 20.0)
 """Seconds for which servers replay WAL after a power cut."""
 JUMPS = {5.0: -3600.0, 8.0: -7.0, 15.0: 7.0, 30.0: 3600.0}
 """Seconds by which a wall clock jumps, by an act's number."""
+RETRIED_QUERY = "retried query"
+"""A large write that crashes whichever member is the primary, again and again, every `number` seconds that one is up."""
+HOT_PAGES = "hot pages"
+"""A standby needs `number` seconds to read the primary's hot pages."""
+WRITTEN_BY_QUERY = 4.0
+"""Seconds of crash recovery."""
 
 
 def _runs(node: Node) -> bool:
@@ -120,6 +126,8 @@ class Injector:
             "crash server": node.crash_server,
             "stop server": node.stop_server,
             "kill backend": node.kill_backend,
+            RETRIED_QUERY: lambda: self._retry_query(act.number, self._world.now + lasts),
+            HOT_PAGES: self._each(lambda each: self._span(each.server, "warms_for", lasts, act.number, 0.0)),
             "cancel commits": lambda: self._cancel(node),
             "hang server": lambda: self._hang(node, lasts),
             "hang disk": lambda: self._span(node.server, "disk_hangs", lasts, True, False),
@@ -235,6 +243,25 @@ class Injector:
         if node.server.running:
             self._span(node.server, "hung", lasts, True, False)
         return node.server.running
+
+    def _retry_query(self, runs_for: float, until: float) -> None:
+        world = self._world
+        server = self._leading().server
+        run = server.starts
+
+        def run_out_of_memory() -> None:
+            if server.writable and server.starts == run:
+                world.replication.write_uncommitted(server)
+                self._striking(Act(0, "kill backend", server.name))()
+            self._retry_query(runs_for, until)
+
+        if world.now + runs_for > until:
+            return
+        if server.writable:
+            self._striking(Act(0, modes.BATCH, server.name, until - world.now, number=WRITTEN_BY_QUERY))()
+            world.at(runs_for, run_out_of_memory)
+        else:
+            world.at(0.25, lambda: self._retry_query(runs_for, until))
 
     def _cancel(self, node: Node) -> bool:
         """All clients that wait for standbys give up, and others come."""

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import Any, Self
 
 from pgctl.model import permission as permissions
+from pgctl.model.hot_pages import Region
 from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.events import LostWal
 from pgctl.model.holdups import CHECKPOINT_STEP
@@ -538,3 +539,21 @@ def _log_in(instance: LocalServer, *_: object) -> serving.LoginProbe:
 
 SERVING = SimpleNamespace(write=_write, log_in=_log_in, LOGIN_WITHIN=serving.LOGIN_WITHIN)
 POSTMASTERS = SimpleNamespace(is_alive=lambda postmaster: True)
+
+
+# --- prewarming ---------------------------------------------------------------------------------------------------------
+
+
+def _list_hot_regions(instance: LocalServer, *_: object) -> list[Region]:
+    return [Region(1663, 5, 16384, 0, 0, 0, 1)] if instance.node.server.warms_for else []
+
+
+def _read_into_cache(directory: LocalServer, _regions: object, _most: int, is_over: Callable[[], bool]) -> tuple[int, bool]:
+    clock = directory.node.clock
+    until = clock.now() + directory.node.server.warms_for
+    while clock.now() < until and not is_over():
+        sleep(0.25)
+    return 0, clock.now() >= until
+
+
+PREWARM = SimpleNamespace(list_hot_regions=_list_hot_regions, read_into_cache=_read_into_cache)

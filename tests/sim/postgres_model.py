@@ -147,6 +147,8 @@ class Server:
     slots: dict[str, int] = field(default_factory=dict)
     """Slot name → records that whoever streams through it has; nothing behind that is removed."""
 
+    warms_for: float = 0.0
+    """Seconds that prewarming takes. With 0 there are no hot pages."""
     dirty: float = 0.0
     """Seconds that an immediate checkpoint, or crash recovery, would take."""
     backlog: float = 0.0

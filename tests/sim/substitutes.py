@@ -70,7 +70,7 @@ SUBSTITUTES = (
     (host_watch, "_half_open", network.ProbeSocket),
     (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),
     (host_watch, "resolver", SimpleNamespace(addresses=lambda name: (name,))),
-    (prewarm, "prewarm", SimpleNamespace(list_hot_regions=lambda *_: [])),
+    (prewarm, "prewarm", local_server.PREWARM),
     (prober, "serving", local_server.SERVING),
     (prober, "postmasters", local_server.POSTMASTERS),
     (upgrade_jobs, "data_upgrade", upgrade_model.DataUpgrade),
