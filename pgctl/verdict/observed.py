@@ -53,7 +53,7 @@ def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Find
     leader = reading.by_name.get(reading.last_leader)
     counted = ", ".join(f"{times} on {name}" for name, times in series.items())
     return Finding(
-        "crashes follow the primary from member to member, so a query is the likely cause",
+        f"{sum(series.values())} crashes have followed the primary from member to member, so a query is the likely cause",
         f"a server process of the primary has crashed {sum(series.values())} times ({counted})",
         'find the statement after "Failed process was running" in the server\'s log, and keep the application from retrying '
         "it. Signal 9 usually means that it ran out of memory. A failover does not help",

@@ -13,7 +13,7 @@ from pgctl.model.cluster import Cluster, Status
 from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter, Role
+from pgctl.model.member import BackendCrashes, PendingParameter, Role
 from pgctl.model.member_report import NO_REPORT, MemberReport
 from pgctl.model.partner import Link, Report, write_link
 from pgctl.model.peer_status import AccessProblem
@@ -128,6 +128,7 @@ def without_wal() -> Reading:
 _BEHIND = Lsn(END - 2 * GB)
 _UNREACHED = {"name": "db3", "address": "192.0.2.3:8008", "problem": "no answer within 2.0 s"}
 _PAGE = [{"path": "base/5/16384", "block": 7}]
+_CRASHES = BackendCrashes(2, NOW.timestamp())
 _SUBSCRIPTION = {"db1": {"async_subscriptions": [{"database": "shop", "name": "orders"}]}}
 _NO_PASSWORD = 'FATAL: password authentication failed for user "replicator"'
 _PAUSED = Journal((Event("2030-01-31T09:00:00+00:00", "pause", by="alice@db1"),))
@@ -166,7 +167,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         failed("db2", "request", "reinitialize", "could not clone: No space left on device"),
         failed("db2", "method", "wal_g", "the command of the method wal_g ended with status 1: no backups found"),
     ),
-    "crash": (on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),),
+    "crash": (
+        on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),
+        read(site.changed(member("db1", backend_crashes=_CRASHES), "db2", backend_crashes=_CRASHES)),
+    ),
     "checksum": (read(own={"db3": {"damaged_pages": _PAGE}, "db1": {"sound_pages": _PAGE}}),),
     "wraparound": (
         on("db1", wraparound={"xid_age": 1_200_000_000, "database": "shop", "holder": "transaction", "holder_name": "4711"}),

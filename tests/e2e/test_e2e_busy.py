@@ -51,3 +51,20 @@ def test_clients_write_while_a_switchover_waits_for_replay(build):
     output = command.communicate(timeout=60)
     assert command.returncode == 0, output
     assert cluster.query(standby, "SELECT count(*), pg_is_in_recovery() FROM batch") == [(10001, False)]
+
+
+def test_a_crashed_primary_with_a_new_subscription_recovers_in_place(build):
+    cluster = build(nodes=2, settings={"synchronous_mode": True, "failover_on_crash": True, "postgresql": RECYCLING}).start()
+    leader = cluster.leader()
+    await_synchronous(cluster)
+    cluster.query(leader, "CREATE SUBSCRIPTION s CONNECTION 'host=/nonexistent' PUBLICATION p WITH (connect = false)")
+    cluster.query(leader, "ALTER SUBSCRIPTION s ENABLE")
+    ((subscribed_at,),) = cluster.query(leader, "SELECT pg_current_wal_lsn() - '0/0'")
+    cluster.query(leader, "SELECT pg_logical_emit_message(true, '', repeat('x', 10000000)) FROM generate_series(1, 7)")
+    cluster.wait_replayed(leader)
+    cluster.wait("a cycle of the leader", lambda: (cluster.member(leader).xlog_location or 0) > subscribed_at)
+    send_all([cluster.server(leader).pid], signal.SIGKILL)
+
+    cluster.wait("the start in place", lambda: "lame.90" in cluster.log(leader))
+    cluster.wait_healthy()
+    assert cluster.leader() == leader

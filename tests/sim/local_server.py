@@ -12,10 +12,10 @@ from types import SimpleNamespace
 from typing import Any, Self
 
 from pgctl.model import permission as permissions
-from pgctl.model.hot_pages import Region
 from pgctl.model.clone_plan import ClonePlan
 from pgctl.model.events import LostWal
 from pgctl.model.holdups import CHECKPOINT_STEP
+from pgctl.model.hot_pages import Region
 from pgctl.model.permission import Permission, Removal
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream

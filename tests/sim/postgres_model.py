@@ -277,6 +277,7 @@ class Server:
                 version=self.version,
                 system_identifier=self.identifier,
                 standby_signal=self.recovers,
+                can_rewind=self.can_rewind,
                 wal_end=self._wal_end() if self.phase is Phase.STARTING and not self.hung else None,
             )
         if self.phase is Phase.DOWN:

@@ -53,6 +53,7 @@ REMEDIES: Mapping[str, Remedy] = {
             (Act(0, "lose host", OTHER, 40), _BUSY, Act(8, "kill backend", LEADER)),
             (_BUSY, Act(7, modes.BACKLOG, LEADER, 20, number=15.0), Act(8, "kill backend", LEADER)),
             (_BUSY, Act(7, "slow jobs", LEADER, 30), Act(8, "kill backend", LEADER)),
+            (replace(_RETRIES, lasts=5),),
         ),
     ),
     "fast_failover": Remedy(

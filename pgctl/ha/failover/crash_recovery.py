@@ -26,6 +26,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import View
 from pgctl.model import replay
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant
@@ -37,6 +38,7 @@ BRIEF = 0.7
 """Seconds, about as long as a failover takes."""
 MUCH_WAL = 64 * 1024**2
 """Bytes since the last checkpoint, which no server replays and writes out within BRIEF seconds."""
+_SLIGHT_BACKLOG = 1024**2
 DEFAULT = Settings().primary_start_timeout
 """For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
@@ -107,8 +109,18 @@ def failover_quicker_in(view: View) -> float | None:
     is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not server.to_recover
     if not (view.settings.failover_on_crash and view.settings.synchronous and view.leads and is_recovering):
         return None
-    to_replay = replay.left(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
-    return 0.0 if to_replay >= MUCH_WAL else max(0.0, BRIEF - view.since(downtime.since))
+    return 0.0 if _wal_to_recover(view) >= MUCH_WAL else max(0.0, BRIEF - view.since(downtime.since))
+
+
+def replays_sooner(view: View, standby: PeerStatus) -> bool:
+    """Returns whether the standby has less WAL to replay than the crash recovery here, and not much."""
+    backlog = replay.left(standby.lsn, standby.replayed)
+    return backlog < min(replay.STEP, max(_wal_to_recover(view), _SLIGHT_BACKLOG))
+
+
+def _wal_to_recover(view: View) -> int:
+    server = view.server
+    return replay.left(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
 
 
 def promotion_overdue(view: View) -> bool:

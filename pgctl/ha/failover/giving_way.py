@@ -19,11 +19,13 @@ def failover_is_better(view: ReadView) -> bool:
     cluster = view.cluster
     if crash_recovery.failover_quicker_in(view) != 0 or cluster.upgrade.open or cluster.upgrade.keeper or cluster.alarms:
         return False
+    if not view.server.can_rewind:  # WAL that no standby has received would cost this member a clone
+        return False
     winner = _winner(view)
     losses_are_known = view.recall(LastPrimary).report.async_subscriptions is not None
     if winner is None or not losses_are_known or _failover_does_harm(view):
         return False
-    is_ready = not (winner.hazard or replay.steps(winner.lsn, winner.replayed))
+    is_ready = not winner.hazard and crash_recovery.replays_sooner(view, winner)
     return is_ready and _former_primary_is_back(view) and not _crashes_follow_primary(view)
 
 

@@ -29,6 +29,7 @@ def unchecked(draft, words):
 
 def crashed(draft, words):
     draft.cluster = draft.cluster._replace(settings=draft.cluster.settings._replace(failover_on_crash=True))
+    draft.server = replace(draft.server, can_rewind=True)
     draft.memory = draft.memory.put(Downtime(since=NOW - float(words.first()), needs_recovery=True))
     draft.memory = draft.memory.put(LastPrimary(MemberReport(unmanaged_slots=(), async_subscriptions=())))
 

@@ -25,7 +25,12 @@ BEGIN = 1000.0
 QUICKER = "it crashed, and a failover is quicker than its recovery"
 SERVING = ServerState(Phase.PRIMARY, Postmaster(7, 1.0), timeline=1, lsn=END)
 RECOVERING = ServerState(
-    Phase.STARTING, Postmaster(7, 1.0), ControlData("in crash recovery", "1", 1, 1), wal_end=WalEnd(1, END), redo_lsn=1
+    Phase.STARTING,
+    Postmaster(7, 1.0),
+    ControlData("in crash recovery", "1", 1, 1),
+    wal_end=WalEnd(1, END),
+    redo_lsn=1,
+    can_rewind=True,
 )
 FEED = Slot("feed", "logical", True)
 SETTINGS = Settings(synchronous_mode=SyncMode.ON, failover_on_crash=True, ignore_slots=({"name": "barman"},))
@@ -140,3 +145,11 @@ def test_a_count_outlives_its_agent_and_ends_with_the_series():
     agent.cluster = agent.cluster._replace(members=(own_key, key("c", backend_crashes=BackendCrashes(5, BEGIN + 400))))
     assert member_key.member(agent.sees(SERVING, 500)).backend_crashes.times == 1
     assert member_key.member(agent.sees(SERVING, 300)).backend_crashes.times == 0
+
+
+@pytest.mark.parametrize(("backlog", "why"), [(0x100000, QUICKER), (0x2000000, None)])
+def test_the_standby_must_have_less_to_replay_than_the_recovery(backlog, why):
+    agent = Agent()
+    agent.peers["b"] = replace(agent.peers["b"], replayed=END - backlog)
+    agent.crash()
+    assert giving_way.why_give_way(agent.sees(replace(RECOVERING, redo_lsn=END - 0x1000000))) == why

@@ -7,7 +7,7 @@ import pytest
 from pgctl.model import sync
 from pgctl.model.documents import member_report
 from pgctl.model.events import Event
-from pgctl.verdict import judge, reboot
+from pgctl.verdict import failover_forecast, judge, reboot
 from tests.unit.agent import site
 from tests.unit.verdict.causes import REFUSED, THEN, findings, ids
 from tests.unit.verdict.readings import JOURNAL, NOW, healthy, read
@@ -55,7 +55,7 @@ def test_a_failed_promotion_explains_the_missing_leader_and_outranks_the_log():
 
 def test_a_failed_pre_promote_is_in_the_forecast_and_keeps_the_leader_up():
     reading = read(healthy(), own={name: {"quotes": [failed("script", "pre_promote")]} for name in "bc"})
-    assert "pre_promote" in judge.failover(reading).text and "pre_promote" in reboot.blockers(reading, "a")[0]
+    assert "pre_promote" in failover_forecast.failover(reading).text and "pre_promote" in reboot.blockers(reading, "a")[0]
 
 
 @pytest.mark.parametrize(("idle", "severity"), [(0, "warning"), (30, "warning"), (60, "error")])

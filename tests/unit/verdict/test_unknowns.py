@@ -11,7 +11,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
-from pgctl.verdict import judge, reboot
+from pgctl.verdict import failover_forecast, judge, reboot
 from tests.unit.agent import site
 from tests.unit.agent.site import END
 from tests.unit.verdict.readings import healthy, read
@@ -80,7 +80,7 @@ def test_a_cluster_is_not_down_while_a_primary_may_run_unseen(reading, level):
     ],
 )
 def test_the_forecast_says_no_more_than_is_known(reading, text):
-    assert text in judge.failover(reading).text
+    assert text in failover_forecast.failover(reading).text
 
 
 def test_a_standby_that_cannot_reach_the_dcs_is_reported_while_its_key_lasts():
