@@ -10,7 +10,8 @@ from pgctl.cli.views import verdict as verdict_view
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
 from pgctl.verdict import judge
-from pgctl.verdict.judge import Failover, Level, Verdict, Writes
+from pgctl.verdict.failover_forecast import Failover
+from pgctl.verdict.judge import Level, Verdict, Writes
 from pgctl.verdict.reading import Reading
 
 _WORST_FIRST = (Level.DOWN, Level.UNKNOWN, Level.DEGRADED, Level.HEALTHY)
