@@ -123,6 +123,7 @@ def test_status_of_a_primary() -> None:
             "looked_age_s": 0.0,
             "rule": "follow.90",
             "can_rewind": False,
+            "unmanaged_slots": [],
             "senders": [{"name": "b", "state": "streaming", "flush_lsn": None}],
         },
     }
