@@ -4,6 +4,8 @@ A member of pgctl is the agent's own store client, watcher and lease renewal, wi
 server. One of Patroni sends what its released version was seen to send (see `PatroniMember`). A few clusters have such
 members; the others have stand-ins that ask as often (`bench.crowd`). Requests, watches, memory and processor time are etcd's
 own figures. The last lines say whether the members kept the pace.
+
+With --status it measures `pgctl status --all` instead (`bench.fleet_status`).
 """
 
 import argparse
@@ -22,6 +24,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from bench import fleet_status
 from bench.crowd import Crowd
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.tasks import Tasks
@@ -314,9 +317,15 @@ def main() -> None:
     parser.add_argument("--members", type=int, default=10, help="clusters whose members are no stand-ins (%(default)s)")
     parser.add_argument("--settle", type=float, default=120.0, help="seconds until all are there (%(default)s)")
     parser.add_argument("--seconds", type=float, default=60.0, help="how long is measured (%(default)s)")
+    parser.add_argument("--status", type=int, nargs="+", metavar="CLUSTERS", help="time `status --all`, as in: 200 2000")
+    parser.add_argument("--events", type=int, default=50, help="with --status: in each event history (%(default)s)")
+    parser.add_argument("--runs", type=int, default=3, help="with --status: for each size (%(default)s)")
     options = parser.parse_args()
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    if options.status:
+        fleet_status.measure(options.status, options.events, options.runs)
+        return
     found = {kind: measure(kind, options) for kind in KINDS}
     (ours, mine), (theirs, others) = found.values()
     print(f"\n{options.clusters} idle clusters of three on one etcd, ttl {SETTINGS.ttl}, loop_wait {SETTINGS.loop_wait}")
