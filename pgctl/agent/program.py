@@ -24,7 +24,7 @@ from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
 from pgctl.ha import decide
 from pgctl.postgresql.server import Server
-from pgctl.primitives import linux
+from pgctl.primitives import linux, offload
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
@@ -74,6 +74,7 @@ def main(words: list[str] | None = None) -> int:
     """Runs the program, and returns its exit code."""
     if words is None:  # the program itself, not a call from another one
         privileges.guard()
+        offload.enable()
     chosen = arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:

@@ -1,28 +1,41 @@
-"""Encrypts with the repository's passphrase: AES-256-GCM, under a key from scrypt. Imported only for that: see `service`."""
+"""Encrypts with the repository's passphrase: AES-256-GCM, under a key from scrypt.
+
+`cryptography` is imported on demand, and an agent offloads both functions.
+"""
 
 import secrets
+from functools import lru_cache
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.offload import offloaded
 
 _SALT, _NONCE = 16, 12
 
 
+@offloaded
 def encrypt(plain: bytes, passphrase: str) -> bytes:
     """Returns salt, nonce, and the ciphertext with its tag."""
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
     salt, nonce = secrets.token_bytes(_SALT), secrets.token_bytes(_NONCE)
-    return salt + nonce + _cipher(passphrase, salt).encrypt(nonce, plain, None)
+    return salt + nonce + AESGCM(_derive_key(passphrase, salt)).encrypt(nonce, plain, None)
 
 
+@lru_cache(maxsize=2)  # a new primary reads the same text several times, from each of two repositories
+@offloaded
 def decrypt(sealed: bytes, passphrase: str) -> bytes:
-    """Raises ValueError if the passphrase is wrong, or a byte is."""
+    """Raises PgctlError if the passphrase is wrong, or a byte is."""
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
     salt, nonce = sealed[:_SALT], sealed[_SALT : _SALT + _NONCE]
     try:
-        return _cipher(passphrase, salt).decrypt(nonce, sealed[_SALT + _NONCE :], None)
-    except InvalidTag as error:
-        raise ValueError("it cannot be decrypted") from error
+        return AESGCM(_derive_key(passphrase, salt)).decrypt(nonce, sealed[_SALT + _NONCE :], None)
+    except (InvalidTag, ValueError) as error:
+        raise PgctlError("it cannot be decrypted") from error
 
 
-def _cipher(passphrase: str, salt: bytes) -> AESGCM:
-    return AESGCM(Scrypt(salt, length=32, n=2**15, r=8, p=1).derive(passphrase.encode()))
+def _derive_key(passphrase: str, salt: bytes) -> bytes:
+    from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+    return Scrypt(salt, length=32, n=2**15, r=8, p=1).derive(passphrase.encode())

@@ -12,6 +12,7 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
+from pgctl.backup import cipher
 from pgctl.backup.contents import Archive
 from pgctl.config.sections import Configuration
 from pgctl.model import membership
@@ -75,16 +76,12 @@ def dump(service: Service) -> str:
 
 def seal(service: Service, passphrase: str) -> str:
     """The annotation's value: the format, a dot, and base64url without padding."""
-    from pgctl.backup import cipher
-
     sealed = cipher.encrypt(zlib.compress(dump(service).encode()), passphrase)
     return f"{_FORMAT}.{base64.urlsafe_b64encode(sealed).decode().rstrip('=')}"
 
 
 def unseal(value: str, passphrase: str) -> Service:
     """The reverse of `seal`. Raises PgctlError."""
-    from pgctl.backup import cipher
-
     version, _, text = value.partition(".")
     if version != _FORMAT:
         raise PgctlError("the settings in the repository were written by a later release of pgctl", hint="Update pgctl.")
@@ -92,7 +89,7 @@ def unseal(value: str, passphrase: str) -> Service:
         found = json_values.fields(
             json.loads(zlib.decompress(cipher.decrypt(base64.urlsafe_b64decode(f"{text}=="), passphrase)))
         )
-    except (ValueError, zlib.error) as error:
+    except (PgctlError, ValueError, zlib.error) as error:
         raise PgctlError("the settings in the repository are damaged", detail=str(error)) from error
     settings, accounts = (json_values.fields(found.get(name)) for name in ("settings", "accounts"))
     ca_certificate, ca_key, scope = (str(found.get(name) or "") for name in ("ca_certificate", "ca_key", "scope"))

@@ -4,16 +4,19 @@ One certificate serves a host for etcd, for the REST API and for PostgreSQL, as 
 
 `ca.crt` has the CAs that the host trusts, its own first. After a change of the CA, `ca.key` ends with its `chain`.
 
-`x509` is imported only to create or sign something, so that an idle agent and most commands do without `cryptography`.
+`x509` is imported only to create or sign something, so that most commands do without `cryptography`. An agent offloads
+those functions. That starts a process, so the answers that it polls for are cached.
 """
 
 import hashlib
 import re
 import ssl
 from collections.abc import Sequence
+from functools import lru_cache
 
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.offload import offloaded
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
 from pgctl.setup.steps import Generate, Step
@@ -22,6 +25,7 @@ CA_DAYS, _HOST_DAYS = 36500, 800
 """Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
 BACKDATED = 600
 """Seconds. What replaces a certificate must be valid at once, also for a peer whose clock is a little behind."""
+_CACHED = 16
 
 
 def name_error(name: str) -> str | None:
@@ -54,6 +58,7 @@ def new_request(name: str) -> tuple[str, str]:
     return x509.new_request(name)
 
 
+@offloaded
 def sign(
     request: str,
     ca_certificate: str,
@@ -77,6 +82,8 @@ def sign(
     return x509.sign(request, above[-1], ca_key, name=name, addresses=(address, *also), now=now, days=days) + "".join(above)
 
 
+@lru_cache(maxsize=_CACHED)
+@offloaded
 def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
     """What a host presents after its own certificate, from these two files. The last is the CA's. Raises PgctlError."""
     from pgctl.setup import x509
@@ -87,6 +94,7 @@ def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
     raise PgctlError("the CA's key does not match its certificate", hint="Copy ca.key and ca.crt from another member.")
 
 
+@offloaded
 def request_for(key: str, name: str) -> str:
     """A certificate request for the key that a host has. Raises PgctlError."""
     from pgctl.setup import x509
@@ -94,6 +102,8 @@ def request_for(key: str, name: str) -> str:
     return x509.request_for(key, name)
 
 
+@lru_cache(maxsize=_CACHED)
+@offloaded
 def mark(certificate: str) -> str:
     """The same for a CA's certificate and for those that are cross-signed from it. Raises PgctlError."""
     from pgctl.setup import x509
@@ -101,6 +111,8 @@ def mark(certificate: str) -> str:
     return digest(x509.identity(certificate))
 
 
+@lru_cache(maxsize=_CACHED)
+@offloaded
 def is_issued_by(certificate: str, issuer: str) -> bool:
     from pgctl.setup import x509
 
@@ -118,6 +130,8 @@ def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -
     return request_certificate(layout, name), Generate((layout.certificate,), what, make, reads)
 
 
+@lru_cache(maxsize=_CACHED)
+@offloaded
 def names_in(certificate: str) -> tuple[str, ...]:
     """The names and addresses for which a certificate is valid."""
     from pgctl.setup import x509

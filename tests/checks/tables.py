@@ -52,6 +52,7 @@ RESTRICTED = (
             "cli/commands/inspect/psql.py",
             "cli/demo/*",
             "dcs/kubernetes/exec_plugin.py",
+            "primitives/offload.py",
             "setup/host.py",
         ),
         "a process needs a deadline and somebody who ends it; the fence outlives its agent, the demo starts whole agents, "
@@ -128,7 +129,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("importlib", "pkgutil", "runpy", "builtins.__import__"),
-        ("dcs/factory.py", "cli/command_table.py", "features.py", "agent/system/late_modules.py"),
+        ("dcs/factory.py", "cli/command_table.py", "features.py", "primitives/offload.py", "agent/system/late_modules.py"),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
     ),
@@ -260,7 +261,7 @@ PURE = (
 
 HIDDEN_IMPORTS = {
     "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
-    "backup/service.py": "only a primary with backups needs `cryptography`",
+    "backup/cipher.py": "only a primary with backups needs `cryptography`",
     "agent/main.py": "it turns the garbage collector off for the imports",
     "agent/program.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",

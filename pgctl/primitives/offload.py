@@ -1,0 +1,78 @@
+"""Runs a function in a short-lived process, so that a daemon does not keep the large library that the function loads.
+
+Python cannot unload a library. `cryptography` would stay in an agent with 11 MiB, after one signature or one backup.
+
+If the child gives no answer, the caller runs the function itself: a certificate matters more than memory. That is so if no
+process can be started, and after an update of the package, whose functions the running release must not call.
+"""
+
+import ast
+import importlib
+import logging
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import wraps
+from typing import ParamSpec, TypeVar, cast
+
+from pgctl import __version__
+from pgctl.primitives.errors import PgctlError
+
+log = logging.getLogger(__name__)
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_WITHIN = 60.0
+"""Seconds. Only a hang should reach them: on an overloaded host the caller would be as slow as the child."""
+_CHILD = f"""\
+import sys
+sys.path[:] = sys.argv[1:]
+import pgctl
+if pgctl.__version__ != {__version__!r}:
+    sys.exit(1)
+from pgctl.primitives import offload
+offload.answer()
+"""
+
+
+class _Process:
+    is_daemon = False
+
+
+def enable() -> None:
+    """Turns offloading on for this process. A command does without it, because it ends soon anyway."""
+    _Process.is_daemon = True
+
+
+def offloaded(function: Callable[P, T]) -> Callable[P, T]:
+    """Marks a function of a module that has no side effect, takes and returns literals, and raises only PgctlError."""
+
+    @wraps(function)
+    def call(*arguments: P.args, **keywords: P.kwargs) -> T:
+        if not _Process.is_daemon:
+            return function(*arguments, **keywords)
+        request = ascii((function.__module__, function.__name__, arguments, keywords)).encode()
+        command = [sys.executable, "-I", "-c", _CHILD, *sys.path]
+        try:  # the arguments may be keys, so they go through a pipe
+            done = subprocess.run(command, input=request, capture_output=True, timeout=_WITHIN, check=True)
+            result, failure = ast.literal_eval(done.stdout.decode())
+        except (OSError, subprocess.SubprocessError, ValueError, SyntaxError) as error:
+            log.info("doing a child process's work itself  function=%s error=%s", function.__name__, type(error).__name__)
+            return function(*arguments, **keywords)
+        if failure is not None:
+            message, detail, hint = failure
+            raise PgctlError(message, detail=detail, hint=hint)
+        return cast(T, result)
+
+    return call
+
+
+def answer() -> None:
+    """Reads one call from standard input, and writes its result or its error. This is the child's program."""
+    module, name, arguments, keywords = ast.literal_eval(sys.stdin.read())
+    function = getattr(importlib.import_module(module), name)
+    try:
+        sys.stdout.write(ascii((function(*arguments, **keywords), None)))
+    except PgctlError as error:
+        sys.stdout.write(ascii((None, (error.message, error.detail, error.hint))))
