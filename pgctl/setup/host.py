@@ -8,7 +8,6 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
 from pathlib import Path
 
 from pgctl.config import privileges
@@ -193,11 +192,8 @@ class Worker:
             os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 
-def run(words: Sequence[str], *, timeout: float | None = _LONGEST, root: bool = False) -> str:
-    """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long.
-
-    With `root` only the program becomes root again, whereas `privileges.as_root` applies to every thread of this process.
-    """
+def run(words: Sequence[str], *, timeout: float | None = _LONGEST) -> str:
+    """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
         done = subprocess.run(
             list(words),
@@ -207,8 +203,6 @@ def run(words: Sequence[str], *, timeout: float | None = _LONGEST, root: bool = 
             errors="replace",
             timeout=timeout,
             check=False,
-            preexec_fn=partial(os.setresuid, 0, 0, 0) if root else None,
-            env={"PATH": os.defpath} if root else None,
         )
     except OSError as error:
         raise PgctlError(f'could not execute "{words[0]}"', detail=error.strerror or str(error)) from error

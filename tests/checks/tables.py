@@ -20,8 +20,8 @@ class Restricted:
 RESTRICTED = (
     Restricted(
         ("time",),
-        ("primitives/clock.py", "agent/fencing/signals.py", "agent/fencing/record.py"),
-        "others are given a Clock, which tests can turn; the fence process imports nothing of the agent",
+        ("primitives/clock.py", "agent/fencing/signals.py", "agent/fencing/record.py", "setup/proxy/takeover.py", "setup/proxy/watcher.py"),
+        "others are given a Clock, which tests can turn; the fence and the proxies' watcher must stay small",
     ),
     Restricted(
         ("datetime.datetime.now", "datetime.datetime.utcnow", "datetime.datetime.today", "datetime.date.today"),
@@ -54,6 +54,7 @@ RESTRICTED = (
             "dcs/kubernetes/exec_plugin.py",
             "primitives/offload.py",
             "setup/host.py",
+            "setup/proxy/watcher.py",
         ),
         "a process needs a deadline and somebody who ends it; the fence outlives its agent, the demo starts whole agents, "
         "a kubeconfig may name a program for logging in, and a host is set up by programs of its own",
@@ -95,7 +96,6 @@ RESTRICTED = (
             "dcs/kubernetes/watch.py",
             "primitives/threads.py",
             "dcs/zookeeper/lease.py",
-            "setup/cli/proxy_host.py",
         ),
         "threads share a few cells and no more, so it is known which file starts one",
     ),
@@ -111,7 +111,6 @@ RESTRICTED = (
             "postgresql/sql/connection.py",
             "primitives/threads.py",
             "primitives/tls_files.py",
-            "setup/cli/proxy_host.py",
         ),
         "a lock belongs where two threads meet",
     ),
@@ -123,6 +122,7 @@ RESTRICTED = (
             "agent/fencing/process.py",
             "cli/demo/supervisor.py",
             "setup/installation.py",
+            "setup/proxy/watcher.py",
             "upgrade/agent/own_restart.py",
         ),
         "only a program's main file exits; all others raise or return",

@@ -26,7 +26,7 @@ _WEBHOOK = "http://127.0.0.1:9/"
 
 def measure_idle(hosts, title):
     next(iter(hosts)).await_healthy(etcd="etcd")
-    for host in hosts:  # pgctl-proxy restarts when the agent has added the last of etcd's members to its file
+    for host in hosts:  # pgctl-proxy has work when the agent has added the last of etcd's members to its file
         host.eventually(" && ".join(f"grep -qF '{each.endpoint(2379)}' /etc/pgctl/pgctl.yaml" for each in hosts))
     time.sleep(_SETTLED)
     program = Path(idle_host.__file__).read_bytes()

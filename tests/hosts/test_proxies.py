@@ -32,6 +32,7 @@ def test_all_hosts_follow_one_choice_of_proxies(hosts):
     hosts.client.environment["PGPASSWORD"] = password_in(db1.run("pgctl setup --yes --database shop"))
     virtual = hosts.address(50)
     add_proxies(hosts, virtual)
+    follow_without_the_agent(hosts)
     break_the_path(hosts, virtual)
     remove_proxies(hosts)
     add_proxies_while_a_host_is_down(hosts, virtual)
@@ -57,6 +58,23 @@ def add_proxies(hosts, virtual):
     db1.run("pgctl switchover --force")
     for port in (5000, 6432):
         await_write(hosts, virtual, port)
+    db1.eventually("pgctl status")
+
+
+def follow_without_the_agent(hosts):
+    log.info("the proxies follow the settings while their host's agent is down, and nothing large stays afterwards")
+    db1, db2, _ = hosts
+    no_follower = "! pgrep -f 'follow --until-applie[d]'"
+    has_affinity = "grep -q 'balance source' /etc/pgctl-proxy/haproxy.cfg"
+    db1.eventually(f"{no_follower} && {has_affinity}")
+    db1.run("systemctl stop pgctl-agent")
+    db2.run("pgctl edit-config --force -q -s read_port_affinity=false")
+    for host in hosts:
+        host.eventually(f"! {has_affinity}")
+    db1.run("systemctl start pgctl-agent")
+    for host in hosts:
+        host.eventually(no_follower)
+    assert not db1.run("find /etc/pgctl-proxy ! -user root -o ! -group root").strip()
     db1.eventually("pgctl status")
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
+from pgctl.dcs import keys
 from pgctl.ha.types.view import View
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
@@ -38,7 +39,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
             work()
     yield Task("host files", care.repair, _EVERY, delay=_EVERY)
     yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
-    yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _choice_of_proxies)
+    yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.renew_votes = care.renew_votes
         yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD)
@@ -56,8 +57,8 @@ def _is_leader(view: View) -> bool:
     return view.cluster is not None and view.cluster.leader_name == view.me
 
 
-def _choice_of_proxies(view: View) -> object:
-    return view.last_read and (view.settings.proxy,)
+def _version_of_settings(view: View) -> object:
+    return view.last_read and (view.last_read.revision(keys.CONFIG),)
 
 
 class HostCare:
@@ -108,7 +109,9 @@ class HostCare:
             ) from error
 
     def wake_proxies(self) -> None:
-        proxies.wake_follower(self._state.last_view.cluster, admission.layout_of(self._own()))
+        view = self._state.last_view
+        proxies.write_heartbeat(view)
+        proxies.wake_follower(view.cluster, admission.layout_of(self._own()))
 
     def place_etcd_leader(self) -> None:
         view = self._state.last_view

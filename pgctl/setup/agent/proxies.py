@@ -1,7 +1,8 @@
 """The agent's part in the cluster's choice of proxies: it says whether this host can follow, and wakes the follower.
 
 Only root can start the proxies, so pgctl-proxy.service does that, and takes its settings from the DCS alone. A host without
-proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file.
+proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file. Later changes reach it by the
+agent's `heartbeat`.
 """
 
 from contextlib import suppress
@@ -10,16 +11,20 @@ from pathlib import Path
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.layout import Layout
+from pgctl.dcs import keys
+from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
 from pgctl.primitives import net
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import admission, renewal
+from pgctl.setup import admission, ca, renewal
 from pgctl.setup.operations import CheckProxies
+from pgctl.setup.proxy import heartbeat, standing
 from pgctl.setup.proxy import services as proxy_services
-from pgctl.setup.proxy import standing
 from pgctl.setup.proxy.standing import Standing
 
 _WANTED = Path("/run/pgctl/proxies.wanted")
+_HEARTBEAT_SLACK = 15.0
+"""Seconds by which the next cycle, and the heartbeat after it, may be late."""
 
 
 def answer(services: SharedServices, command: Command[CheckProxies]) -> Standing:
@@ -48,3 +53,14 @@ def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTE
             Path(standing.removed_file(layout)).unlink(missing_ok=True)
         elif not standing.has_follower() and not standing.is_removed(layout):
             wanted.write_bytes(b"")
+
+
+def write_heartbeat(view: View, path: str = heartbeat.PATH) -> None:
+    """Reports which settings that cycle has read. If this fails, pgctl-proxy.service watches the DCS itself."""
+    cluster = view.cluster
+    if cluster is None or cluster.config is None:
+        return
+    # A DCS that was restored from a snapshot uses its revisions again.
+    version = ca.digest(ascii((cluster.revision(keys.CONFIG), cluster.config)))
+    with suppress(OSError):
+        heartbeat.write(version, view.now + view.settings.loop_wait + _HEARTBEAT_SLACK, path)

@@ -1,11 +1,10 @@
-"""Keeps this host's proxies as the setting `proxy` says: what pgctl-proxy.service runs.
+"""Keeps this host's proxies as the setting `proxy` says: the follower, which `proxy.watcher` starts.
 
 The setting is the cluster's one choice, and there are proxies as long as it has hosts. Each member's host enters itself once
 it is able to run them, so one that was down, or lacked a package, needs no command.
 """
 
 import os
-import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -25,10 +24,8 @@ from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts
-from pgctl.setup.proxy import access, behaviours, programs, services, standing
+from pgctl.setup.proxy import access, behaviours, heartbeat, programs, services, standing
 from pgctl.setup.proxy.programs import Program, Site
-from pgctl.setup.proxy.refusal import Refusal
-from pgctl.setup.proxy.takeover import CheckResults, Takeover
 
 _POLL_INTERVAL = Seconds(5.0)
 """Also how soon a renewed certificate is noticed, and a failure is tried again."""
@@ -112,9 +109,13 @@ def site(text: str, proxy: Proxy, settings: Settings) -> Site:
     )
 
 
+def _superuser_section(own: Mapping[str, object]) -> Mapping[str, object]:
+    return json_values.fields(json_values.fields(own.get("authentication")).get("superuser"))
+
+
 def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
     """Name and password. While the password is being changed, that is the one which this host's server accepts."""
-    role = json_values.fields(json_values.fields(own.get("authentication")).get("superuser"))
+    role = _superuser_section(own)
     name, previous = str(role.get("username") or "postgres"), role.get("previous_password")
     if previous:
         login = session.Login(name, str(previous), "postgres")
@@ -124,57 +125,44 @@ def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
 
 
 def follow(context: CommandContext) -> None:
-    """Applies every change of the settings, until this host's configuration changes. The unit then starts it again.
+    """Applies every change of the settings, until the watcher can notice the next one, or this host's file changes.
 
     After an error, also while the DCS is unavailable, the proxies continue as they are.
     """
-    text, layout = host.required_text(hosts.LAYOUT.configuration), hosts.LAYOUT
-    own, problem = configuration.section(text, "postgresql"), ""
+    layout = hosts.LAYOUT
+    text = host.required_text(layout.configuration)
+    own = configuration.section(text, "postgresql")
+    # No file shows when the server begins to take the new password.
+    is_password_changing = bool(_superuser_section(own).get("previous_password"))
+    problem = ""
     applied: object = None
-    may_be_root = threading.Lock()
-    threading.Thread(target=_watch_primary, args=(context, may_be_root), daemon=True).start()
     while host.text_of(layout.configuration) == text:
         try:
             cluster = context.read_cluster(journal=False)
-            with may_be_root:
-                if not stored(cluster).hosts or standing.is_removed(layout):
-                    context.print_message("this host is to have no proxies, so they are removed")
-                    host.Worker(layout).run(services.removal(layout, by_follower=True))
-                    return
-                if not standing.has_follower():
-                    services.enable_follower()
+            if not stored(cluster).hosts or standing.is_removed(layout):
+                context.print_message("this host is to have no proxies, so they are removed")
+                host.Worker(layout).run(services.removal(layout, by_follower=True))
+                return
+            if not standing.has_follower():
+                services.enable_follower()
             cluster = _enter(context, cluster, text)
             inputs = cluster.config, host.text_of(layout.certificate), host.text_of(layout.ca_certificate), _superuser(own)
             if inputs != applied:
-                with may_be_root:
-                    for unit in apply(context, cluster, text):
-                        context.print_message(f"{unit} has its new configuration")
-            applied, problem = inputs, ""
+                for unit in apply(context, cluster, text):
+                    context.print_message(f"{unit} has its new configuration")
+            applied = inputs
+            problem = ""
+            name, address = identity(text)
+            has_entered = stored(cluster).hosts.get(name) == address
+            if has_entered and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
+                return
             # A switchover changes many other keys, and the processor is needed elsewhere then.
-            has_entered = identity(text)[0] in stored(cluster).hosts
             context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if has_entered else None)
         except PgctlError as error:
             if error.message != problem:
                 context.warn(error.with_hint)
             problem = error.message
             context.clock.sleep(_POLL_INTERVAL)
-
-
-def _watch_primary(context: CommandContext, may_be_root: threading.Lock) -> None:
-    """Has its own thread, because the DCS is slowest when a host is lost. Root must not open the owner's socket."""
-    takeover = Takeover(programs.MASTER_SOCKET)
-    results = CheckResults(programs.WAKE_PORT, context.clock)
-    refusal = Refusal(takeover, lambda: "pooler_refusal" in standing.read_behaviours(), services.control_pooler)
-    while True:
-        results.wait(1.0 if refusal.lacks_primary else None)
-        with may_be_root:
-            if done := takeover.poll():
-                context.print_message(done)
-            try:
-                if done := refusal.poll(context.clock.now()):
-                    context.print_message(done)
-            except PgctlError as error:
-                context.warn(error.with_hint)
 
 
 def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:

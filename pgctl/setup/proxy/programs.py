@@ -27,15 +27,9 @@ from pgctl.model.values.proxy import (
 )
 from pgctl.setup.configuration import REST_PORT
 from pgctl.setup.proxy import access
+from pgctl.setup.proxy.places import DIRECTORY, SOCKETS, WAKE_PORT
 from pgctl.setup.steps import File
 
-DIRECTORY = "/etc/pgctl-proxy"
-"""It belongs to root: HAProxy and keepalived have rights that the cluster's owner must not get by changing their files."""
-_SOCKETS = "/run/pgctl-haproxy"
-MASTER_SOCKET = f"{_SOCKETS}/master"
-"""As in pgctl-haproxy.service."""
-WAKE_PORT = HEALTH_PORT
-"""UDP, on the loopback: HAProxy logs the results of its checks there, which wakes `takeover`."""
 _HEAD = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
 
 
@@ -139,7 +133,7 @@ acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
     tcp-request connection set-dst str({own}) if here
     tcp-request connection set-src str({own}) if here"""
-    awaited = "\n    ".join(f"server {name} {_SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in everywhere)
+    awaited = "\n    ".join(f"server {name} {SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in everywhere)
     # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
     to_primary = f"""\
 {hop}
@@ -204,14 +198,14 @@ frontend read
     default_backend standbys
 
 frontend pooler
-    bind {_SOCKETS}/.s.PGSQL.{WRITE_PORT} mode 600
+    bind {SOCKETS}/.s.PGSQL.{WRITE_PORT} mode 600
     tcp-request connection set-dst str({access.POOLER_SOURCE})
     tcp-request connection set-src str({access.POOLER_SOURCE})
     {_TO_PRIMARY}
 
 # Clients come here when they have waited for a primary, and readers while no standby is fit for them.
 frontend again
-    bind {_SOCKETS}/primary mode 600 accept-proxy
+    bind {SOCKETS}/primary mode 600 accept-proxy
     # The first check of a slow agent can take this long.
     tcp-request inspect-delay {_HANDSHAKE_WITHIN}s
     tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
@@ -247,7 +241,7 @@ backend pooled
 
 backend standbys
 {read_balance}
-    server _primary {_SOCKETS}/primary send-proxy-v2 backup
+    server _primary {SOCKETS}/primary send-proxy-v2 backup
     {hop} on-marked-down shutdown-sessions
     {servers(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
 
@@ -294,7 +288,7 @@ option httpchk
 
 def _agent_socket(host: str) -> str:
     """A member's name may be too long for the path of a socket, and its address is not."""
-    return f"{_SOCKETS}/agent-{host}"
+    return f"{SOCKETS}/agent-{host}"
 
 
 def _way_to_agent(name: str, host: str, port: int, tls: str) -> str:
@@ -370,7 +364,7 @@ def _pgbouncer(site: Site, layout: Layout) -> str:
     refusal = REFUSAL if site.settings.pooler_refusal is Consent.ON else ""
     return f"""\
 {_HEAD}{refusal}[databases]
-* = host={_SOCKETS} port={WRITE_PORT}
+* = host={SOCKETS} port={WRITE_PORT}
 
 [pgbouncer]
 listen_addr = *

@@ -6,9 +6,9 @@ may reach the primary. As in `takeover`, the evidence is HAProxy's own, and no D
 A pooler that is paused for a switchover or an upgrade asks for no server, so it keeps its clients however long that takes.
 """
 
-import re
 from collections.abc import Callable
 
+from pgctl.setup.proxy import takeover
 from pgctl.setup.proxy.takeover import Takeover
 
 REFUSE_AFTER = 20.0
@@ -20,7 +20,8 @@ def is_starved(sessions: str) -> bool:
 
     A server whose agent has ended fails its checks, but still serves the pooler's established (state 8) connections.
     """
-    return " fe=pooler " in sessions and not re.search(r" be=pooled .* scb=\[8,", sessions)
+    states = (fields.get("scb", "") for _, fields in takeover.read_sessions(sessions) if fields.get("be") == "pooled")
+    return " fe=pooler " in sessions and not any(state.startswith("[8,") for state in states)
 
 
 class Refusal:
@@ -38,7 +39,7 @@ class Refusal:
         return self._lost_at is not None
 
     def poll(self, now: float) -> str | None:
-        """Returns what was done, if anything. Raises PgctlError, and the next poll tries again."""
+        """Returns what was done, if anything. If `control` raises an error, the next poll tries again."""
         servers = self._haproxy.servers()
         if not servers:
             return None

@@ -19,7 +19,8 @@ from pgctl.primitives.units import Wall
 from pgctl.setup import ca, host, obstacles, renewal
 from pgctl.setup.facts import Obstacle, ProxyHost
 from pgctl.setup.proxy import behaviours, programs, standing
-from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
+from pgctl.setup.proxy.places import DIRECTORY
+from pgctl.setup.proxy.programs import KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl
 
 FOLLOWER = "pgctl-proxy"
@@ -146,11 +147,6 @@ def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...
 def enable_follower() -> None:
     """From now on the proxies start at boot, with or without the DCS."""
     _as_root([systemctl("enable", FOLLOWER)])
-
-
-def control_pooler(verb: str) -> None:
-    """Has systemd start or stop PgBouncer, and does not wait for that. Any thread may call it. Raises PgctlError."""
-    host.run(("systemctl", verb, "--no-block", PGBOUNCER.unit), timeout=10, root=True)
 
 
 def certify(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> str:

@@ -8,11 +8,10 @@ from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import host
-from pgctl.setup.proxy.programs import DIRECTORY
+from pgctl.setup.proxy.places import BEHAVIOURS, DIRECTORY
 from pgctl.setup.steps import File
 
 _APPLIED = f"{DIRECTORY}/.applied"
-_BEHAVIOURS = f"{DIRECTORY}/.behaviours"
 
 
 class Standing(NamedTuple):
@@ -58,9 +57,9 @@ def is_applied(proxy: Proxy) -> bool:
 
 def behaviours_file(names: Sequence[str]) -> File:
     """Returns the file that root writes beside `applied_file`, whose text the agents of earlier releases compare."""
-    return File(_BEHAVIOURS, "".join(f"{name}\n" for name in names), 0o644)
+    return File(BEHAVIOURS, "".join(f"{name}\n" for name in names), 0o644)
 
 
 def read_behaviours() -> tuple[str, ...]:
     """Returns the behaviours that are known to be in effect. Raises PgctlError."""
-    return tuple((host.text_of(_BEHAVIOURS) or "").split())
+    return tuple((host.text_of(BEHAVIOURS) or "").split())

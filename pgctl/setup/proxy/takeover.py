@@ -7,45 +7,52 @@ then is it asked.
 
 The commands go to HAProxy's master process, which also reaches the workers that still carry sessions from before a reload.
 Source: HAProxy 2.6, Management Guide, sections 9.1, 9.3 and 9.4.
+
+It runs in the `watcher`, which says why it imports so little.
 """
 
-import csv
-import re
-import socket
-from collections.abc import Collection, Sequence
-from contextlib import suppress
-from typing import NamedTuple
+import _socket
+import time
+from collections import namedtuple
+from collections.abc import Collection, Iterator, Sequence
 
-from pgctl.primitives.clock import Clock
-from pgctl.primitives.units import Seconds
-
-_UNWOKEN = 10.0
-"""Seconds between two polls while HAProxy logs nothing, in case a message was lost."""
-_DEAF = Seconds(0.1)
+_DEAF = 0.1
 """Seconds between two polls if its messages cannot be received."""
 _ANSWER_WITHIN = 2.0
 _AT_ONCE = 50
 """Commands in one line, which must fit into HAProxy's buffer."""
 _ANSWERS = {"L7OK": True, "L7OKC": False}
+_TO_PRIMARY = ("primary", "awaited", "pooled")
+"""The backends that lead to the primary."""
+_CONNECTING = tuple(f"[{state}," for state in range(8))
 
+Server = namedtuple("Server", ("name", "gets_clients", "is_primary"))
+"""A member in the backend `is_primary`.
 
-class Server(NamedTuple):
-    """A member in the backend `is_primary`."""
-
-    name: str
-    gets_clients: bool
-    is_primary: bool | None
-    """What it answered to its last check, or None if that got no answer. The next check may be held for many seconds."""
+The last field is what it answered to its last check, or None if that got no answer. The next may be held for many seconds.
+"""
 
 
 def read_servers(statistics: str) -> tuple[Server, ...]:
-    """From the answer to `show stat`. A check that is under way has "* " before the last one's result."""
-    rows = csv.DictReader(statistics.removeprefix("# ").splitlines(), restval="")
+    """From the answer to `show stat`. A check that is under way has "* " before the last one's result.
+
+    The columns that are read come before any that may contain a comma.
+    """
+    head, _, body = statistics.removeprefix("# ").partition("\n")
+    rows = (dict(zip(head.split(","), line.split(","), strict=False)) for line in body.splitlines())
     return tuple(
         Server(row["svname"], row["status"].startswith("UP"), _ANSWERS.get(row["check_status"].removeprefix("* ")))
         for row in rows
-        if row.get("pxname") == "is_primary" and row["check_status"]
+        if row.get("pxname") == "is_primary" and row.get("check_status")
     )
+
+
+def read_sessions(answer: str) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yields the id and the fields of each session in the answer to `show sess`."""
+    for line in answer.splitlines():
+        session, _, fields = line.partition(": ")
+        if session.startswith("0x"):
+            yield session, dict(field.split("=", 1) for field in fields.split() if "=" in field)
 
 
 def present_primary(servers: Sequence[Server], earlier: Collection[str]) -> str | None:
@@ -54,7 +61,7 @@ def present_primary(servers: Sequence[Server], earlier: Collection[str]) -> str 
     `earlier` are those that were the primary and have not denied it since. The claim of a lost one stands until its held
     check fails, so a new claim goes before theirs: only one member at a time can hold the leader lock.
     """
-    claims = [each.name for each in servers if each.is_primary and each.gets_clients]
+    claims: list[str] = [each.name for each in servers if each.is_primary and each.gets_clients]
     if len(claims) > 1:
         claims = [name for name in claims if name not in earlier]
     return claims[0] if len(claims) == 1 else None
@@ -66,42 +73,50 @@ def stranded(sessions: str, former: Sequence[str]) -> list[str]:
     One that is still connecting (a state below 8) is spared: its next attempt finds the new primary, and HAProxy 3.0 would
     leave its client hanging.
     """
-    found = re.findall(r"(?m)^(0x[0-9a-f]+): .* be=(?:primary|awaited|pooled) srv=(\S+)(?!\S|.* scb=\[[0-7],)", sessions)
-    return [session for session, server in found if server in former]
+    return [
+        session
+        for session, fields in read_sessions(sessions)
+        if fields.get("be") in _TO_PRIMARY and fields.get("srv") in former
+        if not fields.get("scb", "").startswith(_CONNECTING)
+    ]
 
 
 class CheckResults:
     """Waits for HAProxy's log messages on a UDP port of the loopback. Any local user can send there, so none is read."""
 
-    def __init__(self, port: int, clock: Clock) -> None:
+    def __init__(self, port: int) -> None:
         self._port = port
-        self._clock = clock
-        self._socket: socket.socket | None = None
+        self._socket: _socket.socket | None = None
 
-    def wait(self, at_most: float | None = None) -> None:
-        """Returns when a check may have a new result, or after that many seconds."""
+    def wait(self, at_most: float) -> bool:
+        """Waits at most that many seconds, and returns whether a check may have a new result."""
         if self._socket is None:
             self._listen()
-            return
-        self._socket.settimeout(at_most or _UNWOKEN)
-        with suppress(TimeoutError, BlockingIOError):
+            return True
+        self._socket.settimeout(at_most)
+        try:
             self._socket.recv(1)
             self._socket.setblocking(False)
             for _ in range(_AT_ONCE):  # one poll serves all that have arrived
                 self._socket.recv(1)
+        except TimeoutError:
+            return False
+        except BlockingIOError:
+            pass
+        return True
 
     def close(self) -> None:
         if self._socket is not None:
             self._socket.close()
 
     def _listen(self) -> None:
-        listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        listener = _socket.socket(_socket.AF_INET, _socket.SOCK_DGRAM)
         try:
             listener.bind(("127.0.0.1", self._port))
             self._socket = listener
         except OSError:  # another program has the port
             listener.close()
-            self._clock.sleep(_DEAF)
+            time.sleep(_DEAF)
 
 
 class Takeover:
@@ -137,9 +152,10 @@ class Takeover:
     def workers(self) -> list[str]:
         """Their process ids; empty while HAProxy reloads."""
         try:
-            return re.findall(r"(?m)^(\d+)\s+worker\b", self._ask("show proc"))
+            processes = [line.split() for line in self._ask("show proc").splitlines()]
         except OSError:
             return []
+        return [words[0] for words in processes if words[1:2] == ["worker"] and words[0].isdigit()]
 
     def sessions(self) -> str:
         """Returns the answers of all workers to `show sess`, or nothing if one of them gives none."""
@@ -163,9 +179,12 @@ class Takeover:
         return f"{primary} is the primary, so sessions to the former one were closed" if down or closed else None
 
     def _ask(self, command: str) -> str:
-        with socket.socket(socket.AF_UNIX) as master:
+        master = _socket.socket(_socket.AF_UNIX)
+        try:
             master.settimeout(_ANSWER_WITHIN)
             master.connect(self._path)
             master.sendall(f"{command}\n".encode())
-            master.shutdown(socket.SHUT_WR)
+            master.shutdown(_socket.SHUT_WR)
             return b"".join(iter(lambda: master.recv(65536), b"")).decode(errors="replace")
+        finally:
+            master.close()

@@ -181,8 +181,8 @@ class Host:
         text = re.sub(r"(?<=\d):500(\d)\b", lambda port: f":{self.ports[int(port[1])]}", text)
         text = re.sub(r" source 0.*| source \[.*", "", text).replace("/run/pgctl-haproxy", str(place))  # these need root
         (place / "cfg").write_text(f"{text}resolvers default\n")
-        self.results = stack.enter_context(closing(CheckResults(self.ports[3], SystemClock())))
-        self.results.wait()
+        self.results = stack.enter_context(closing(CheckResults(self.ports[3])))
+        self.results.wait(0)
         self.takeover = Takeover(str(place / "m"))
         haproxy = stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-q", "-f", place / "cfg", "-S", place / "m"]))
         stack.callback(haproxy.terminate)
@@ -261,14 +261,13 @@ def test_only_a_pooler_that_waits_in_vain_is_stopped_and_a_primary_starts_it(tmp
 
 
 @needs_haproxy
-def test_a_new_primary_displaces_one_whose_check_is_still_held(tmp_path_factory, monkeypatch):
-    monkeypatch.setattr(takeover, "_UNWOKEN", 1000)
+def test_a_new_primary_displaces_one_whose_check_is_still_held(tmp_path_factory):
     with ExitStack() as stack:
         proxy = Host(stack, tmp_path_factory.mktemp("held"))
 
         def follow_until(condition):
             while not condition():
-                proxy.results.wait()
+                proxy.results.wait(1000)
 
         proxy.agents["a"].lead()
         follow_until(lambda: proxy.takeover.servers()[0] == Server("a", True, True))

@@ -9,14 +9,15 @@ from pgctl.config import privileges
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts, proxies, proxy_host
-from pgctl.setup.proxy import services, standing
+from pgctl.setup.proxy import services, standing, watcher
 from pgctl.setup.steps import File
 
 
 @options.command("proxy", formatted=False)
 @click.argument("what", type=click.Choice(["follow", "remove"]))
+@click.option(watcher.UNTIL_APPLIED, is_flag=True, hidden=True)
 @hosts.yes
-def proxy(context: CommandContext, what: str, yes: bool) -> None:
+def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) -> None:
     """Remove this host's proxies, or keep them configured.
 
     `pgctl setup --proxy` gives all hosts proxies, and `pgctl setup --no-proxy` takes that back. `remove` makes this host
@@ -33,7 +34,12 @@ def proxy(context: CommandContext, what: str, yes: bool) -> None:
         raise ConfigError("this host belongs to no cluster", hint="`pgctl setup --proxy` makes one with proxies.")
     hosts.use_file_of_agent(context)
     if what == "follow":
-        proxy_host.follow(context)
+        if until_applied:
+            proxy_host.follow(context)
+        else:
+            layout = hosts.LAYOUT
+            with privileges.as_root():
+                watcher.replace_this_process(layout.owner, (layout.configuration, layout.certificate, layout.ca_certificate))
         return
     name, cluster = configuration.names(text)[1], context.read_cluster(journal=False)
     if not yes:

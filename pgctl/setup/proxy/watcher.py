@@ -1,0 +1,148 @@
+"""The small process that `pgctl proxy follow` turns into, and that stays in pgctl-proxy.service.
+
+It reacts to HAProxy's health checks itself (`takeover`, `refusal`). Reading the DCS and writing the proxies' files takes
+the whole command line, with ten times the memory. So that runs as a child, the *follower*: after a change, and for as long
+as no agent watches the settings (`heartbeat`).
+
+Like the fence, it does without `typing`, `re`, `socket` and `subprocess`, and without the modules of pgctl that need them.
+They would double its memory.
+
+It runs as the cluster's owner, whose files and socket it opens. Only its children are root again, for two fixed commands.
+"""
+
+import _signal  # type: ignore[import-not-found]
+import os
+import pwd
+import sys
+import time
+from collections.abc import Sequence
+
+from pgctl.setup.proxy import heartbeat, places
+from pgctl.setup.proxy.refusal import Refusal
+from pgctl.setup.proxy.takeover import CheckResults, Takeover
+
+UNTIL_APPLIED = "--until-applied"
+"""The option that makes `pgctl proxy follow` the follower."""
+_POLL_INTERVAL = 0.5
+_UNWOKEN = 10.0
+"""Seconds between two polls of HAProxy while it logs nothing, in case a message was lost."""
+_SYSTEMCTL_WITHIN = 10
+
+
+class Follower:
+    """Starts the follower whenever it may have work.
+
+    No change is missed: the inputs are noted before the follower starts and reads them, and compared after it has ended.
+    """
+
+    def __init__(self, files: Sequence[str], heartbeat_path: str = heartbeat.PATH) -> None:
+        self._files = files
+        self._heartbeat_path = heartbeat_path
+        self._pid: int | None = None
+        self._followed: object = None
+
+    def poll(self, now: float) -> int | None:
+        """Returns the exit status of a follower that has just ended. Raises OSError if none can be started."""
+        if self._pid is not None:
+            ended, status = os.waitpid(self._pid, os.WNOHANG)
+            if not ended:
+                return None
+            self._pid = None
+            return os.waitstatus_to_exitcode(status)
+        settings_version = heartbeat.read(now, self._heartbeat_path)
+        inputs = (settings_version, *map(_file_version, self._files))
+        if settings_version is None or inputs != self._followed:
+            self._pid = _start_as_root([sys.executable, "-I", "-m", "pgctl.cli.main", "proxy", "follow", UNTIL_APPLIED])
+            self._followed = inputs
+        return None
+
+
+def _file_version(path: str) -> object:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def replace_this_process(owner: str, files: Sequence[str]) -> None:
+    """Executes the watcher in the place of the command line, which must be root. The follower reads these files."""
+    code = f"import sys; sys.path.append(sys.argv[1]); from {__name__} import main; sys.exit(main(*sys.argv[2:]))"
+    os.execv(sys.executable, [sys.executable, "-I", "-S", "-c", code, __file__.rpartition("/pgctl/")[0], owner, *files])
+
+
+def _become(user: pwd.struct_passwd) -> None:
+    """Changes this process's user. Root stays its saved user id, as with `privileges.act_as`."""
+    os.setresuid(0, 0, 0)
+    os.initgroups(user.pw_name, user.pw_gid)
+    os.setresgid(user.pw_gid, user.pw_gid, user.pw_gid)
+    os.setresuid(user.pw_uid, user.pw_uid, 0)
+
+
+def _start_as_root(command: list[str], timeout: int = 0) -> int:
+    """Returns the id of a child that runs the command, and that SIGALRM ends after a timeout. Raises OSError."""
+    if pid := os.fork():
+        return pid
+    try:
+        _become(pwd.getpwuid(0))
+        _signal.alarm(timeout)
+        os.execv(command[0], command)
+    except OSError as error:
+        _log(f"error: cannot execute {command[0]}: {error.strerror}")
+    finally:
+        os._exit(1)
+
+
+def _control_pooler(verb: str) -> None:
+    """Has systemd start or stop PgBouncer, and does not wait for that. Raises OSError."""
+    pid = _start_as_root(["/bin/systemctl", verb, "--no-block", "pgctl-pgbouncer"], _SYSTEMCTL_WITHIN)
+    if os.waitpid(pid, 0)[1]:
+        raise ChildProcessError(f"systemctl {verb} pgctl-pgbouncer failed")
+
+
+def _is_refusal_wanted() -> bool:
+    try:
+        with open(places.BEHAVIOURS, "rb") as file:
+            return b"pooler_refusal" in file.read().split()
+    except OSError:
+        return False
+
+
+def _log(message: str | None) -> None:
+    if message:
+        sys.stderr.write(f"{message}\n")
+
+
+def _watch(follower: Follower) -> None:
+    """Returns when the follower has removed the proxies. Raises OSError if it has failed."""
+    takeover = Takeover(places.MASTER_SOCKET)
+    results = CheckResults(places.WAKE_PORT)
+    refusal = Refusal(takeover, _is_refusal_wanted, _control_pooler)
+    polled_at = 0.0
+    while True:
+        is_woken = results.wait(_POLL_INTERVAL)
+        now = time.clock_gettime(time.CLOCK_BOOTTIME)  # the agent's clock
+        if is_woken or refusal.lacks_primary or now - polled_at > _UNWOKEN:
+            polled_at = now
+            _log(takeover.poll())
+            try:
+                _log(refusal.poll(now))
+            except OSError as error:
+                _log(f"warning: {error}")
+        status = follower.poll(now)
+        if status:
+            raise ChildProcessError(f"the process that writes their files has ended with status {status}")
+        if status is not None and not os.path.isdir(places.DIRECTORY):
+            return
+
+
+def main(owner: str, *files: str) -> int:
+    """Runs the watcher, and returns its exit status. After a failure systemd starts the unit again."""
+    _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
+    try:
+        _become(pwd.getpwnam(owner))
+        _watch(Follower(files))
+    except (OSError, KeyError) as error:
+        _log(f"error: cannot keep the proxies configured: {error}")
+        return 1
+    return 0
