@@ -9,7 +9,7 @@ from pathlib import Path
 from tabulate import tabulate
 
 from tests.hosts.shell import Failed
-from tests.rehearsal import hosts, pages, procedures, restores, second_site
+from tests.rehearsal import hosts, memory, pages, procedures, restores, second_site
 from tests.rehearsal.procedures import Procedure
 from tests.rehearsal.stage import Outcome, Stage
 
@@ -42,6 +42,15 @@ def perform(stage, procedure):
     return name, section.page.name, took, *gaps, f"{section.gap:g} s", outcome.lost, alerts, outcome.restored, result
 
 
+def check_memory():
+    """Returns a row of the table."""
+    try:
+        name = f"memory: {memory.check():.1f} MiB"
+    except Failed as error:
+        return "memory", *[""] * (len(_HEAD) - 2), f"FAILED: {error}"
+    return name, *[""] * (len(_HEAD) - 2), "ok"
+
+
 def make(sections, stage, _):
     procedures.make_cluster(stage, sections)
     stage.start_clients()
@@ -60,6 +69,8 @@ def rehearse(stage, making, chosen):
         if not stage.writers:
             raise Failed("there is no cluster to continue on")
     for procedure in chosen:
+        if procedure.act is procedures.from_backup:  # it replaces the agents that have done the most
+            yield check_memory()
         yield (row := perform(stage, procedure))
         if row[-1] != "ok" and procedure is not chosen[-1]:
             stage.recover_from_a_failure()
@@ -96,6 +107,8 @@ def main():
             print(*row, sep=" | ")
             for page in {section.page for section in recorded}:
                 pages.record(page, [section for section in recorded if section.page == page])
+        if options.part is None:
+            rows.append(check_memory())
     except Failed as error:
         print(f"FAILED: {error}")
         rows.append(("the rest", *[""] * (len(_HEAD) - 2), "not played"))
