@@ -59,7 +59,8 @@ def restored(former: Document, target: Target) -> dict[str, object]:
             value = _admitting_agents(json_values.texts(value), json_values.texts(_section(target.own).get("pg_hba")))
         section[key] = value
     left_out = (*_NEVER, *(_NOT_FOR_A_COPY if target.copy else ()))
-    return {key: value for key, value in former.items() if key not in left_out} | {"postgresql": section}
+    mark = {"staging_copy": True} if target.copy else {}
+    return {key: value for key, value in former.items() if key not in left_out} | {"postgresql": section} | mark
 
 
 def missing(former: Document, new: Document) -> tuple[str, ...]:

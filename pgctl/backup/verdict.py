@@ -17,6 +17,8 @@ _CHECK_HOLDS_FOR = 900.0
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    if reading.known is not None and reading.known.settings.staging_copy:
+        yield "Copy", "this is a staging copy, restored from a backup of another cluster"
     pair = reading.cluster.settings.pair if reading.cluster is not None else None
     if reading.cluster is not None and pair is not None and repository.of_partner(reading.cluster.settings):
         yield "Backups", f"taken by {pair.partner}; they continue from here after a promotion"

@@ -92,7 +92,7 @@ class RepositoryState(NamedTuple):
     """The last backup that ended, or failed."""
     testing: Run | None = None
     last_test: Run | None = None
-    """The duration of one without an error is the cluster's measured RTO."""
+    """The last restore test. Its duration is only a part of the time that a recovery would take."""
     requested: str = ""
     """The kind of backup that is to be taken now."""
     test_requested: bool = False

@@ -64,6 +64,7 @@ class Settings(NamedTuple):
     read_port_affinity: Consent = Consent.ON
     witness_sites: Mapping[str, str] = MappingProxyType({})
     pair: Pair | None = None
+    staging_copy: bool = False
 
     @property
     def stop_timeout(self) -> float:
@@ -284,6 +285,7 @@ TABLE: tuple[Setting, ...] = (
         "read_port_affinity", Kind.CONSENT, "let the proxies' read port lead all sessions from one address to one standby"
     ),
     Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
+    Setting("staging_copy", Kind.FLAG, "have `pgctl status` say that the cluster is a copy; `pgctl setup --copy` sets it"),
     Setting("witness_sites", Kind.SITES, "the site of each witness, which `pgctl join --witness --site` records"),
     Setting(
         "postgresql", Kind.MAPPING, "the configuration of PostgreSQL for all members, such as `parameters` and `pg_hba`"

@@ -71,7 +71,8 @@ def test_a_restored_cluster_has_the_last_settings_but_those_of_the_lost_hosts():
 
 def test_a_copy_on_a_smaller_host_takes_less_and_says_so():
     new = former.restored(LOST, Target(OWN, 4 * GB, copy=True))
-    assert new.keys() == {"ttl", "postgresql"} and new["postgresql"]["parameters"]["shared_buffers"] == "1GB"
+    assert new.keys() == {"ttl", "postgresql", "staging_copy"}
+    assert new["postgresql"]["parameters"]["shared_buffers"] == "1GB"
     assert {"notify", "slots", "shared_buffers"} <= set(former.missing(LOST, new))
 
 

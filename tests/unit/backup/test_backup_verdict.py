@@ -70,3 +70,10 @@ def test_no_restore_is_promised_without_present_evidence(state, begins):
     settings = Settings(postgresql=dict.fromkeys(repository.SETTINGS.values(), "/r"))
     lines = dict(judge.judge(replace(read(healthy(backup=BackupState(state, state), settings=settings)), now=NOW)).lines)
     assert lines["Backups"].startswith(begins) and lines["Backups 2"].startswith(begins)
+
+
+def test_status_of_a_copy_says_that_it_is_one():
+    cluster = healthy()
+    assert "Copy" not in dict(judge.judge(read(cluster)).lines)
+    verdict = judge.judge(read(healthy(settings=cluster.settings._replace(staging_copy=True))))
+    assert "staging copy" in dict(verdict.lines)["Copy"] and verdict.level == "healthy"

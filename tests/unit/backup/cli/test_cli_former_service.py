@@ -61,7 +61,8 @@ def test_the_service_comes_back_on_this_host(restore):
 
 def test_a_copy_takes_neither_address_nor_ca_nor_alerts(restore):
     text, key, settings, report = restore(copy=True)
-    assert "password: former" not in text and "PRIVATE KEY" in key and settings.keys() == {"postgresql"}
+    assert "password: former" not in text and "PRIVATE KEY" in key and settings.keys() == {"postgresql", "staging_copy"}
+    assert settings["staging_copy"] is True and "staging_copy" not in restore()[2]
     assert "poolers" not in settings["postgresql"] and settings["postgresql"]["parameters"]["max_connections"] == 300
     assert "- the settings notify, proxy\n  - the CA" in report and "- the agents' passwords" in report
 
