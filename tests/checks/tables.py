@@ -20,7 +20,13 @@ class Restricted:
 RESTRICTED = (
     Restricted(
         ("time",),
-        ("primitives/clock.py", "agent/fencing/signals.py", "agent/fencing/record.py", "setup/proxy/takeover.py", "setup/proxy/watcher.py"),
+        (
+            "primitives/clock.py",
+            "agent/fencing/signals.py",
+            "agent/fencing/record.py",
+            "setup/proxy/takeover.py",
+            "setup/proxy/watcher.py",
+        ),
         "others are given a Clock, which tests can turn; the fence and the proxies' watcher must stay small",
     ),
     Restricted(
@@ -129,7 +135,14 @@ RESTRICTED = (
     ),
     Restricted(
         ("importlib", "pkgutil", "runpy", "builtins.__import__"),
-        ("dcs/factory.py", "cli/command_table.py", "features.py", "primitives/offload.py", "agent/system/late_modules.py"),
+        (
+            "dcs/factory.py",
+            "cli/command_table.py",
+            "features.py",
+            "agent/system/lean_imports.py",
+            "primitives/offload.py",
+            "agent/system/late_modules.py",
+        ),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
     ),
