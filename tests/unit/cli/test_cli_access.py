@@ -289,3 +289,18 @@ def test_a_lifetime_that_is_no_whole_number_of_days_is_spelled_out(site) -> None
     for given, understood in (("30", "30 seconds"), ("1y6m", "365 days and 6 minutes")):
         assert f"--expires means {understood}." in site.prod.run("access", "new", "bob", "--expires", given).stderr
     assert "--expires" not in site.prod.run("access", "new", "bob", "--expires", "6months").stderr
+
+
+def test_a_file_that_is_revoked_while_another_is_issued_stays_revoked(site, monkeypatch) -> None:
+    revoked = site.issue("alice")
+    write_grants = ClusterStore.write_grants
+
+    def revoke_and_write(*arguments, **keywords):
+        monkeypatch.setattr(ClusterStore, "write_grants", write_grants)
+        other = site.services["a"].store
+        other.write_grants((), expect=other.read_grants(budget=30)[1], budget=30)
+        return write_grants(*arguments, **keywords)
+
+    monkeypatch.setattr(ClusterStore, "write_grants", revoke_and_write)
+    issued = site.issue("bob")
+    assert [site.ask(file, "GET", "/dcs").status for file in (revoked, issued)] == [401, 200]

@@ -1,13 +1,14 @@
-"""A member of etcd that is back, or has joined, must be known before an alert about it is due."""
+"""The agent knows of etcd's members before an alert is due, and has its server use a renewed certificate."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.setup import admission, etcd_members
+from pgctl.setup import admission, etcd_members, host
 from pgctl.setup.agent.host_care import HostCare
 from tests.unit.agent.fakes import shared_services
+from tests.unit.setup.first_host import FirstHost
 
 A, B, C = (EtcdStatus(name, f"https://{name}:2379") for name in "abc")
 
@@ -20,3 +21,17 @@ def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, 
     own = SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
     assert HostCare(shared_services(published_state=state, own=SimpleNamespace(read=lambda: own))).read_votes() == pause
     assert state.votes == votes
+
+
+def test_one_reload_follows_the_renewal_of_the_certificate(tmp_path):
+    first = FirstHost(tmp_path)
+    reloaded = []
+    own = SimpleNamespace(read=lambda: first.own, ask_reload=lambda: reloaded.append(host.text_of(first.layout.certificate)))
+    care = HostCare(shared_services(own=own, clock=first.clock))
+    old = host.text_of(first.layout.certificate)
+    care.renew()
+    assert reloaded == []
+    first.clock.ahead = 790 * 86400
+    care.renew()
+    care.renew()
+    assert reloaded == [host.text_of(first.layout.certificate)] != [old]
