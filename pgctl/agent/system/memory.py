@@ -1,6 +1,7 @@
-"""Keeps the agent's address space small, for hosts that limit it (`LimitAS`, `ulimit -v`)."""
+"""Keeps the agent's memory small, and its address space too, for hosts that limit it (`LimitAS`, `ulimit -v`)."""
 
 import ctypes
+import gc
 
 _M_ARENA_MAX = -8
 
@@ -13,3 +14,10 @@ def use_one_arena() -> None:
     """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
+
+
+def release_unused() -> None:
+    """Returns freed memory to the system. By itself glibc does so only at the end of its heap. Source: malloc_trim(3)."""
+    gc.collect()  # quick, because all that the imports have made is frozen
+    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        trim(0)

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
+from pgctl.agent.system import memory
 from pgctl.dcs import keys
 from pgctl.ha.types.view import View
 from pgctl.model.values.etcd_status import EtcdStatus
@@ -38,6 +39,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
         with suppress(PgctlError):  # its task reports that
             work()
     yield Task("host files", care.repair, _EVERY, delay=_EVERY)
+    yield Task("memory", memory.release_unused, _EVERY, delay=_EVERY)
     yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
