@@ -65,7 +65,9 @@ def _peers(view: View) -> AskPeers | None:
     if (where is Situation.LAME or restarting) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view), current=True)
     if crash_recovery.failover_quicker_in(view) == 0:
-        return AskPeers(candidates.electorate(view), _not_in_sync(view))
+        # Against a short recovery, even the backlog that a standby got since its last cycle counts.
+        is_close_call = not crash_recovery.has_much_to_recover(view)
+        return AskPeers(candidates.electorate(view), _not_in_sync(view), current=is_close_call)
     request = view.cluster.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None

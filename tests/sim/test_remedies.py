@@ -34,7 +34,11 @@ def test_a_retried_query_moves_the_primary_only_once():
 
 @pytest.mark.parametrize(
     ("seed", "settings"),
-    [(4, {}), (6, {"rewinds": False}), (5, {"members": NAMES[:2], "beside": (Mode.STRICT,)})],
+    [
+        (25, {"mode": Mode.QUORUM, "members": NAMES[:2], "beside": (Mode.FAILSAFE,)}),
+        (6, {"rewinds": False}),
+        (5, {"members": NAMES[:2], "beside": (Mode.STRICT,)}),
+    ],
     ids=["backlog", "no pg_rewind", "strict"],
 )
 def test_crash_recovery_is_awaited_where_a_failover_would_cost_more(seed, settings):

@@ -109,7 +109,11 @@ def failover_quicker_in(view: View) -> float | None:
     is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not server.to_recover
     if not (view.settings.failover_on_crash and view.settings.synchronous and view.leads and is_recovering):
         return None
-    return 0.0 if _wal_to_recover(view) >= MUCH_WAL else max(0.0, BRIEF - view.since(downtime.since))
+    return 0.0 if has_much_to_recover(view) else max(0.0, BRIEF - view.since(downtime.since))
+
+
+def has_much_to_recover(view: View) -> bool:
+    return _wal_to_recover(view) >= MUCH_WAL
 
 
 def replays_sooner(view: View, standby: PeerStatus) -> bool:
