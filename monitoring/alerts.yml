@@ -23,7 +23,10 @@ groups:
           description: "`pgctl status {{ $labels.scope }}` says why, and what to do."
 
       - alert: PgctlFailoverNotReady
-        expr: max by (scope) (pgctl_failover_ready) == 0
+        expr: >-
+          max by (scope) (pgctl_failover_ready) == 0
+          unless (max by (scope) (pgctl_verdict < 3) == 0
+          and on (scope) last_over_time(pgctl_drained_until_timestamp_seconds[1d]) > time())
         for: 5m
         labels:
           severity: warning
@@ -60,6 +63,7 @@ groups:
           (patroni_primary + patroni_standby_leader) * patroni_postgres_running == 0
           unless patroni_postgres_streaming == 1
           unless patroni_postgres_state == 4
+          unless pgctl_drained_until_timestamp_seconds > time()
         for: 5m
         labels:
           severity: warning
@@ -83,7 +87,9 @@ groups:
             that was paused, a slow disk or network are the usual causes.
 
       - alert: PgctlMemberSilent
-        expr: up{job=~"pgctl|patroni"} == 0 or pgctl_cycle_age_seconds > 60
+        expr: >-
+          (up{job=~"pgctl|patroni"} == 0 or pgctl_cycle_age_seconds > 60)
+          unless on (job, instance) last_over_time(pgctl_drained_until_timestamp_seconds[1d]) > time()
         for: 2m
         labels:
           severity: warning
@@ -134,7 +140,10 @@ groups:
           description: "`pgctl doctor {{ $labels.scope }}` names the cause: its disk, its postmaster, or an error in every new session."
 
       - alert: PgctlEtcdMemberLost
-        expr: max by (scope) (pgctl_etcd_votes_silent) > 0
+        expr: >-
+          max by (scope) (pgctl_etcd_votes_silent) > 0
+          unless (max by (scope) (pgctl_verdict < 3) == 0
+          and on (scope) last_over_time(pgctl_drained_until_timestamp_seconds[1d]) > time())
         for: 2m
         labels:
           severity: warning

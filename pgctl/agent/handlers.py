@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 from pgctl.agent.api.routes import UNSUPPORTED
 from pgctl.agent.api.validation import checks
-from pgctl.agent.commands import withdrawal
+from pgctl.agent.commands import drain, withdrawal
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
-from pgctl.agent.workers import prewarm, reconnect, reinit_check, stop_server
+from pgctl.agent.workers import drain_clients, prewarm, reconnect, reinit_check, stop_server
 from pgctl.rest import operations
 from pgctl.rest.operations import Notified
 
@@ -34,6 +34,10 @@ def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.RECONNECT, beside_loop=reconnect.wake_recovery),
         Handler(operations.PROMISE, check=checks.promise),
         Handler(operations.FORGET, in_loop=CommandExecutor.forget),
+        Handler(operations.BEGIN_DRAIN, in_loop=drain.begin),
+        Handler(operations.END_SESSIONS, beside_loop=drain_clients.end_sessions),
+        Handler(operations.COMPLETE_DRAIN, in_loop=drain.complete),
+        Handler(operations.END_DRAIN, in_loop=drain.end),
         Handler(operations.NOTIFY, beside_loop=lambda *_: send_test_alert()),
         Handler(operations.CITUS, check=lambda _: Reply(200, "OK")),  # as by any member that is not a Citus coordinator
         Handler(operations.MPP, check=lambda _: Reply(200, "OK")),

@@ -33,6 +33,8 @@ CONTROL = {
     "restart": ("control.restart:restart", "Restart the servers, the leader's last."),
     "reload": ("control.reload:reload", "Make members read their configuration files again."),
     "reinit": ("control.reinit:reinit", "Replace a member's data by a new clone."),
+    "drain": ("control.drain:drain", "Take a member out of service, so that its host can go down."),
+    "undrain": ("control.drain:undrain", "Put a drained member back into service."),
     "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
     "resume": ("control.pause:resume", "Turn automatic failover on again."),
     "flush": ("control.flush:flush", "Withdraw a switchover, restart or reinit that still waits."),

@@ -26,6 +26,7 @@ _HEAD_START = 0.3
 """Seconds after which the next agent is asked too. A host that is down costs no more than that."""
 _ROUND = 4.0
 """Seconds after which agents that have failed are asked again, although another one may still answer."""
+_NEWER_WITHIN = Seconds(2.0)
 _POLL_INTERVAL = 0.3
 _NEW_FILE = "Get a new file on a member: `pgctl access new NAME`."
 
@@ -40,6 +41,7 @@ class RelayedStore(Store):
         self._client = client
         self._last: Snapshot | None = None
         self._alarms: tuple[Alarm, ...] = ()
+        self._has_sought_newer = False
 
     def _read(self, budget: Seconds, path: str = schema.DCS) -> RelayedReading:
         """Returns the first reading that an agent sends. Raises StoreUnreachable, and ConfigError for a useless file."""
@@ -48,14 +50,27 @@ class RelayedStore(Store):
             for answer in self._ask(Seconds(min(left, _ROUND)), path):
                 url = answer.call.api_url
                 if answer.response is not None and (reading := relay.read(answer.response.text)) is not None:
-                    self._agents = [url, *(other for other in self._agents if other != url)]
-                    return reading
+                    self._prefer(url)
+                    return reading if reading.has_drains else self._read_from_newer(reading.scope, path) or reading
                 if answer.response is not None or url not in failures:  # a last short attempt only times out
                     failures[url] = answer
             _check_not_refused(failures.values())
             if all(answer.access_problem for answer in failures.values()):
                 break
         raise _error_for(tuple(failures.values()))
+
+    def _prefer(self, url: str) -> None:
+        self._agents = [url, *(other for other in self._agents if other != url)]
+
+    def _read_from_newer(self, scope: str, path: str) -> RelayedReading | None:
+        """Returns the reading of an agent that passes on all keys. A search in vain is not repeated."""
+        for answer in () if self._has_sought_newer else self._ask(_NEWER_WITHIN, path):
+            reading = relay.read(answer.response.text) if answer.response is not None else None
+            if reading is not None and reading.has_drains and reading.scope == scope:
+                self._prefer(answer.call.api_url)
+                return reading
+        self._has_sought_newer = True
+        return None
 
     def _ask(self, budget: Seconds, path: str) -> Iterator[CallResult]:
         """Yields the result of each agent as it comes. The next agent is asked once one has failed, or is slow."""

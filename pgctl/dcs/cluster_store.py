@@ -11,13 +11,14 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import access_grants, backup, config_owners, events, join_tokens, settings_events
+from pgctl.model import access_grants, backup, config_owners, drains, events, join_tokens, settings_events
 from pgctl.model import settings as settings_table
 from pgctl.model.access_grants import Grant
 from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.config_owners import Change
 from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.drains import Drain
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
@@ -246,6 +247,11 @@ class ClusterStore:
         """Writes the state of the backups. It is compared, so that only one member begins each run."""
         return self._store.put(keys.BACKUP, json_values.dump(backup.to_mapping(state)), expect=expect, budget=budget)
 
+    def change_drain(self, cluster: Cluster, name: str, drain: Drain | None, *, budget: Seconds) -> WriteResult:
+        """Stores or removes one member's mark, if all marks are still those of that reading."""
+        marks = {member: mark for member, mark in {**cluster.drains, name: drain}.items() if mark is not None}
+        return self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
+
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the plan of a major upgrade. It is compared, because two members may decide at once."""
         return self._store.put(keys.UPGRADE, cluster_documents.write_upgrade(plan), expect=expect, budget=budget)
@@ -303,6 +309,7 @@ def build_cluster(
         journal=read(keys.EVENTS, events.read, Journal()) if journal else Journal(),
         upgrade=read(keys.UPGRADE, cluster_documents.read_upgrade, UpgradePlan()),
         backup=read(keys.BACKUP, backup.read, BackupState()),
+        drains=read(keys.DRAINS, drains.read, {}),
         revisions={key: item.revision for key, item in items.items()},
     )
 
@@ -341,6 +348,7 @@ def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
         keys.FAILSAFE: cluster_documents.is_object,
         keys.UPGRADE: cluster_documents.is_object,
         keys.BACKUP: cluster_documents.is_object,
+        keys.DRAINS: cluster_documents.is_object,
         keys.ACCESS: cluster_documents.is_object,
         keys.JOIN_TOKENS: cluster_documents.is_object,
         keys.FAILOVER: cluster_documents.is_failover_request,

@@ -23,6 +23,8 @@ ACCESS = "access"
 """The access files, with their tokens hashed; pgctl's own."""
 BACKUP = "backup"
 """The state of the backups; pgctl's own."""
+DRAINS = "drains"
+"""The members that are out of service on purpose; pgctl's own."""
 MEMBERS = "members/"
 
 

@@ -13,7 +13,7 @@ from pgctl.model.values.etcd_status import EtcdStatus
 
 _AS_STORED = frozenset({
     keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
-    keys.PROMOTION, keys.UPGRADE,
+    keys.PROMOTION, keys.UPGRADE, keys.DRAINS,
 })  # fmt: skip
 """The keys without secrets. A new key is not passed on until it is listed."""
 _POLLED_EVERY = 30.0
@@ -29,6 +29,8 @@ class RelayedReading(NamedTuple):
     etcd_members: tuple[EtcdStatus, ...] = ()
     etcd_age: float = 0.0
     """The agent has polled `etcd_members` so many seconds ago."""
+    has_drains: bool = True
+    """An earlier release leaves out the key `drains`."""
 
 
 def write(reading: RelayedReading) -> str:
@@ -45,6 +47,7 @@ def write(reading: RelayedReading) -> str:
             "alarms": [alarm._asdict() for alarm in reading.alarms],
             "etcd_members": [member._asdict() for member in reading.etcd_members],
             "etcd_age_s": round(reading.etcd_age, 3),
+            "has_drains": reading.has_drains,
         }
     )
 
@@ -69,6 +72,7 @@ def read(text: str) -> RelayedReading | None:
         tuple(json_values.record(Alarm, row) for row in json_values.rows(document.get("alarms"))),
         tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
         json_values.seconds(document.get("etcd_age_s", _POLLED_EVERY)) or 0.0,
+        json_values.flag(document.get("has_drains")),
     )
 
 

@@ -88,9 +88,10 @@ def _read_cluster_and_server(view: View) -> _Reading:
         # The job may have taken the server since this cycle began, and then a stopped server has not crashed.
         ownership = yield ReadJobOwnership()
         view = replace(view, job=replace(view.running, taken=ownership))
+    last_read = cluster if isinstance(cluster, Cluster) else view.last_read
     return replace(
         view,
-        host=view.host.reached_at(server.port).holding(server.restored_to),
+        host=view.host.reached_at(server.port).holding(server.restored_to).with_drain(last_read),
         server=server,
         cluster=cluster if isinstance(cluster, Cluster) else None,
         dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",

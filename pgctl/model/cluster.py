@@ -5,6 +5,7 @@ from types import MappingProxyType
 from typing import NamedTuple, NewType
 
 from pgctl.model.backup import BackupState
+from pgctl.model.drains import Drains
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
@@ -73,6 +74,7 @@ class Cluster(NamedTuple):
     backup: BackupState = BackupState()
     pod_namespace: str = ""
     """The Kubernetes namespace, if the members are pods."""
+    drains: Drains = MappingProxyType({})
 
     def member(self, name: str) -> Member | None:
         """The member called `name`, or None."""
@@ -98,6 +100,14 @@ class Cluster(NamedTuple):
     def leader_member(self) -> Member | None:
         """The leader's own document; None without a leader or without its key."""
         return self.member(self.leader.name) if self.leader else None
+
+    def is_drained(self, name: str) -> bool:
+        """Returns whether a drain keeps that member out of service now.
+
+        A leader whose switchover fails must be able to take its lock back, so an incomplete drain needs another leader.
+        """
+        drain = self.drains.get(name)
+        return drain is not None and self.leader_name != name and (drain.complete or self.leader is not None)
 
     @property
     def synchronous(self) -> bool:

@@ -79,6 +79,14 @@ class Tags(NamedTuple):
         return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
                     published={**kept, **off})  # fmt: skip
 
+    def drained(self) -> "Tags":
+        """Returns the tags of a drained member, which only streams."""
+        off = {"nofailover": True, "nosync": True, "noloadbalance": True}
+        kept = {key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")}
+        return self._replace(
+            nofailover=True, failover_priority=0, nosync=True, sync_priority=0, noloadbalance=True, published=kept | off
+        )
+
 
 _OF_A_PART = ("failover_priority", "sync_priority", "clonefrom", "preferred_leader", "replicatefrom")
 
@@ -228,6 +236,8 @@ class Member(NamedTuple):
     """The member is in this rack, room or availability zone."""
     cluster: ClusterId = ClusterId()
     """The agent at `api_url` must belong to this cluster. It is not stored, but follows from where the address was read."""
+    drained: bool = False
+    """Its agent has applied a drain to its tags."""
 
     @classmethod
     def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":

@@ -4,7 +4,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, NamedTuple
 
-from pgctl.model import clone_plan, hot_pages, restarts
+from pgctl.model import clone_plan, drains, hot_pages, restarts
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.hot_pages import Region
 from pgctl.model.member import RejectedParameter
@@ -46,6 +46,39 @@ class ReinitializePlan(NamedTuple):
 
 class Forget(NamedTuple):
     member: Annotated[str, Format(json_values.name, problem="should be the name of the member to forget")]
+
+
+def _read_drain_time(value: object) -> float | None:
+    seconds = json_values.seconds(value)
+    return seconds if seconds and seconds <= drains.LONGEST else None
+
+
+class BeginDrain(NamedTuple):
+    member: str
+    seconds: Annotated[float, Format(_read_drain_time, problem="should be positive, and at most 30 days")]
+    beside: tuple[str, ...] = ()
+    """The sender has found that the cluster can spare the member although these are drained."""
+    dry_run: bool = False
+
+
+class NamedMember(NamedTuple):
+    member: str
+
+
+class EndSessions(NamedTuple):
+    in_use: bool = False
+
+
+class Clients(NamedTuple):
+    """So many sessions are `left` on a drained member, and so many transactions were just `interrupted`."""
+
+    left: int
+    interrupted: int
+    holds_address: bool
+
+
+DRAINS_CHANGED = 412
+"""An agent answers with this status if the drains are not those that the request was judged by."""
 
 
 class Prewarm(NamedTuple):
@@ -132,6 +165,10 @@ PREWARM = Operation("POST", "/prewarm", Level.OPERATE, Prewarm, Prewarmed)
 RECONNECT = Operation("POST", "/reconnect", Level.OPERATE, NO_BODY, str)
 PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
 FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
+BEGIN_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, BeginDrain, str, verb={"step": "begin"})
+END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clients, 15, verb={"step": "sessions"})
+COMPLETE_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "complete"})
+END_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "end"})
 NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, 15)
 CITUS = Operation("POST", "/citus", Level.OPERATE, DOCUMENT, str)
 MPP = Operation("POST", "/mpp", Level.OPERATE, DOCUMENT, str)

@@ -44,12 +44,13 @@ RELOAD: Final = "/reload"
 REINITIALIZE: Final = "/reinitialize"
 REINITIALIZE_CHECK: Final = "/reinitialize-check"
 PAUSE: Final = "/pause"
+DRAIN: Final = "/drain"
 SWITCHOVER: Final = "/switchover"
 FAILOVER: Final = "/failover"
 PAIR: Final = "/pair"
 PAIR_REQUEST: Final = "/pair-request"
 
-FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, REINITIALIZE, REINITIALIZE_CHECK})
+FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, DRAIN, REINITIALIZE, REINITIALIZE_CHECK})
 """The requests of an access file that may operate. None names a program, a file or a host. Some others of the account
 `operator` do: `/failsafe` names a primary, to which standbys would send the replication password.
 """

@@ -26,7 +26,9 @@ _FEWEST = 3
 
 
 def _need(cluster: Cluster, name: str) -> int:
-    """How much commits need that host: the primary's most, then a synchronous standby's."""
+    """How much commits need that host: the primary's most, then a synchronous standby's. A drained one is about to go."""
+    if name in cluster.drains:
+        return 3
     return 2 if name == cluster.leader_name else int(cluster.synchronous and cluster.sync.is_standby(name))
 
 

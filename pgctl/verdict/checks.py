@@ -20,6 +20,7 @@ from pgctl.rest import certificates
 from pgctl.verdict import (
     cluster,
     commits,
+    drained,
     failures,
     members,
     observed,
@@ -203,6 +204,7 @@ CHECKS = (
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.",
           members.archiving, _RISK, needs="archive_failure"),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
+    Check("drain", _WARNING, "It serves no reads, and does not take over.", stored(drained.forgotten), _RISK),
     Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible), _RISK),
     Check("database", _WARNING, "Applications cannot use it there.", trials.databases, _RISK, needs="failed_trials"),
     Check("library", _WARNING, "Every statement that needs it fails there.", trials.libraries, _RISK, needs="failed_trials"),
@@ -253,11 +255,12 @@ def merged(added: Iterable[Check]) -> list[Check]:
 
 
 def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:
-    """Runs the checks, and leaves out what only follows from another finding.
+    """Runs the checks, and leaves out what only follows from another finding or from a drain.
 
     Errors come first, and otherwise the order is that of the table.
     """
     yielded = [(check, finding) for check in checks for finding in check.find(reading)]
+    yielded = [(check, finding) for check, finding in yielded if not drained.is_expected(reading, check.id, finding)]
     present = {(check.id, member) for check, finding in yielded for member in (finding.member, "")}
     causes: list[tuple[Check, Finding]] = []
     for check, finding in yielded:

@@ -25,7 +25,7 @@ from pgctl.model.values import pair as pair_setting
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict import availability, failures
+from pgctl.verdict import availability, drained, failures
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
 
@@ -170,6 +170,8 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         back = f"{agent_advice.start(cluster, ' or '.join(absent))}, which loses nothing"
     else:
         back = f"fix what keeps {' or '.join(complete)} from becoming the leader, which loses nothing"
+    if (takeover := drained.takeover(cluster, reading)) is not None:
+        return f"{back}. Or {takeover}"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
     if not names:

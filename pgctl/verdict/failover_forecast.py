@@ -43,7 +43,8 @@ def failover(reading: Reading) -> Failover:
     if not outcome.candidates and reading.in_doubt:
         return Failover("unknown: " + "; ".join(reading.in_doubt.values()))
     if not outcome.candidates:
-        reasons = (f"{name} {blocker.text}" for name, blocker in sorted(outcome.blockers.items()) if blocker)
+        blockers = sorted(outcome.blockers.items())
+        reasons = (f"{name} {'is drained' if cluster.is_drained(name) else why.text}" for name, why in blockers if why)
         return Failover("not possible: " + "; ".join(reasons))
     if cluster.alarms:
         return Failover(f"not possible: {cluster.alarms[0].problem}")

@@ -15,7 +15,7 @@ from pgctl.model.picture import Source
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
-from pgctl.verdict import checks, commits, kept_data, promotion, proxies, scheduled, sites
+from pgctl.verdict import checks, commits, drained, kept_data, promotion, proxies, scheduled, sites
 from pgctl.verdict.checks import Extension, Impact
 from pgctl.verdict.failover_forecast import WITHOUT_ANSWERS, Failover, failover
 from pgctl.verdict.finding import Finding, Severity
@@ -101,6 +101,7 @@ def judge(reading: Reading) -> Verdict:
     lines = (
         *_commits_line(reading),
         *scheduled.lines(reading),
+        *drained.lines(reading),
         *(line for extension in feature_extensions for line in extension.lines(reading)),
         *_fast_failover_line(reading),
         *_dcs_line(reading),

@@ -1,13 +1,14 @@
 """Whether a host may go down now without an outage. Pure.
 
-Only what the host provides counts: a standby that is broken may be rebooted, however degraded the cluster is.
+Only what the host provides counts: a standby that is broken may be rebooted, however degraded the cluster is. A drained
+member counts as gone, because its host may go down at any moment.
 """
 
 import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import hazards, membership, sync_eligibility
+from pgctl.model import hazards, membership, request_conflicts, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
@@ -17,6 +18,8 @@ from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading
 
+VOTES_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
+
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """A sentence for each reason why the host of that member, or of that etcd member, must stay up."""
@@ -25,14 +28,14 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    shortfall = reading.quorum_without(name, *reading.votes_in_doubt)
+    shortfall = reading.quorum_without(name, *reading.votes_in_doubt, *cluster.drains)
     if name == cluster.leader_name:
         failover = failover_forecast.failover(replace(reading, votes=()))  # etcd has a sentence of its own
         role = _of_leader(reading, cluster, failover)
     else:
         role = _of_standby(reading, cluster, name)
     stays_down = (f"its {each.work} would stay down: {each.message}" for each in reading.failures(name, Subject.FILES))
-    is_in_service = name == cluster.leader_name or name in _streaming(reading, cluster)
+    is_in_service = name == cluster.leader_name or (name in _streaming(reading, cluster._replace(drains={})))
     return (
         *role,
         *(stays_down if is_in_service else ()),
@@ -41,10 +44,34 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     )
 
 
+def drain_blockers(reading: Reading, name: str) -> tuple[str, ...]:
+    """Returns a sentence for each reason why that member cannot be drained. A drain lasts, so it asks more than a reboot."""
+    reasons = blockers(reading, name)
+    return reasons or tuple(_of_drain(reading, reading.picture.cluster, name))
+
+
+def _of_drain(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    if cluster.upgrade.open or cluster.upgrade.apart(name):
+        yield "a major upgrade is not finished"
+    if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
+        yield f"a {conflict}"
+    others = _streaming(reading, cluster) - {name}
+    drained = sorted(cluster.drains.keys() - {name})
+    leads = name == cluster.leader_name
+    if cluster.leader_name in drained and name not in cluster.drains:
+        yield f"the leader {cluster.leader_name} is being drained"
+    elif leads and len(others) < 2 and (missing := sorted(set(_missing(cluster, name)) - others)):
+        yield f"the new leader would have no standby: wait for {', '.join(missing)}"
+    elif name not in cluster.drains and any(not cluster.drains[each].nofailover for each in drained):
+        candidates = {each for each in _streaming(reading, cluster) if not reading.statuses[each].tags.nofailover}
+        if len(candidates) == 1 and (leads or name in candidates):
+            yield f"no standby would be left that can take over, while {', '.join(drained)} is drained"
+
+
 def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
-    """The standbys that have answered, and stream."""
+    """The standbys that have answered and stream, and are not drained."""
     answering = (each for each in reading.picture.members.values() if each.source is Source.ANSWER)
-    return {each.name for each in answering if each.streams and each.name != cluster.leader_name}
+    return {each.name for each in answering if each.streams and each.name not in (cluster.leader_name, *cluster.drains)}
 
 
 def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
@@ -98,7 +125,9 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
         yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
     elif streaming <= {name} and (missing := _missing(cluster, name)):
-        yield f"it is the last standby that streams: wait for {', '.join(missing)}"
+        awaited = (f"the end of the drain of {each}" if each in cluster.drains else each for each in missing)
+        kind = "in service" if cluster.drains.keys() & missing else "that streams"
+        yield f"it is the last standby {kind}: wait for {', '.join(awaited)}"
 
 
 def _missing(cluster: Cluster, name: str) -> list[str]:
@@ -111,6 +140,7 @@ def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     proxy, leader = cluster.settings.proxy, reading.by_name.get(cluster.leader_name or "")
     if proxy is None or leader is None:
         return
-    up = (each for each in reading.answers if each.answered and each.name in proxy.hosts)
+    hosts = proxy.hosts.keys() - (cluster.drains.keys() - {name})
+    up = (each for each in reading.answers if each.answered and each.name in hosts)
     if [each.name for each in up if not hazards.no_proxy_reaches(cluster, each, leader)] == [name]:
         yield f"no other host has a working proxy{f' for {proxy.virtual_address}' if proxy.virtual_address else ''}"

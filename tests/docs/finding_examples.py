@@ -10,6 +10,7 @@ from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
 from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.model.cluster import Cluster, Status
+from pgctl.model.drains import Drain
 from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
@@ -217,6 +218,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "configuration": (host(faults=(Problem("restapi.certfile", "cannot be read"),)),),
     "certificate": (host(certificates=(Certificate("restapi.certfile", "/etc/pgctl/host.crt", NOW + timedelta(days=9)),)),),
     "maintenance": (read(cluster(settings=Settings(pause=True), journal=_PAUSED)),),
+    "drain": (read(cluster(drains={"db3": Drain("root@db1", NOW.timestamp() - 7200, NOW.timestamp() - 3600, True)})),),
     "unfit": (read(body={"db3": {"watchdog_failed": True}}),),
     "database": (trial("db3", "database", "shop", "FATAL: database locale is incompatible with operating system"),),
     "untried": (on("db3", untried_databases=250), trial("db3", "untried", "shop", "FATAL: no pg_hba.conf entry")),

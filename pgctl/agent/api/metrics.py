@@ -167,6 +167,12 @@ def _exhaustion(snapshot: AgentSnapshot) -> list[Sample]:
     ]
 
 
+def _drain(snapshot: AgentSnapshot) -> Sample:
+    drain = snapshot.cluster.drains.get(snapshot.view.me) if snapshot.cluster else None
+    meaning = "Until when this drained member may be absent, epoch seconds, 0 if not drained"
+    return Sample("pgctl_drained_until_timestamp_seconds", meaning, float(drain.until if drain else 0))
+
+
 def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
     """Samples about etcd, if it runs on the cluster's own hosts."""
     votes = snapshot.votes
@@ -214,5 +220,6 @@ def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
                decision.memory.of(Retries).start_failures if decision else 0),
         Sample("pgctl_store_readable", "1 if the DCS could be read lately",
                api_status.known_cluster(snapshot, now) is not None),
+        _drain(snapshot),
         *_etcd(snapshot),
     ]  # fmt: skip

@@ -243,11 +243,15 @@ class CommandExecutor:
         return None
 
     def forget(self, command: Command[Forget], view: View) -> Reply | None:
-        """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
+        """Forgets a member. Deletes its drain, and a switchover that names it; the cycles remove everything else."""
         cluster = self.read_cluster()
         name = command.body.member
         if (why := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, why)
+        if name in cluster.drains:
+            written = self.store.change_drain(cluster, name, None, budget=self.budget())
+            if not isinstance(written, Applied):
+                return Reply(409, "another drain has begun or ended meanwhile")
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
             self.cancel_request(cluster, command)

@@ -110,7 +110,7 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     )
     problems += [problem for name, found in stored.items() if name in reporting for problem in found]
     new = [problem for problem in dict.fromkeys(problems) if problem not in known]
-    return [*new, "no standby is synchronous yet"] if _lacks_synchronous_standby(reading.picture.cluster) else new
+    return [*new, "no standby is synchronous yet"] if lacks_synchronous_standby(reading.picture.cluster) else new
 
 
 def _answers(reading: Reading, name: str) -> bool:
@@ -122,7 +122,7 @@ def _should_stream(cluster: Cluster, member: Member) -> bool:
     return is_standby and not member.tags.nostream and not membership.catches_up_later(member)
 
 
-def _lacks_synchronous_standby(cluster: Cluster) -> bool:
+def lacks_synchronous_standby(cluster: Cluster) -> bool:
     """Returns whether the leader has yet to make a standby synchronous. Until it has, no failover is possible."""
     if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
         return False

@@ -39,7 +39,7 @@ def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
     if leads:
         plain = "primary"
         value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
-    elif state == "running" and role and role != "primary":
+    elif state == "running" and role and role != "primary" and not member.drained:  # no Service is to lead to it
         plain, value = role, names.follower_label_value if role == "replica" else role
     labels: dict[str, str | None] = dict(
         names.bootstrap_labels if state in _BUILDING else dict.fromkeys(names.bootstrap_labels)

@@ -195,6 +195,7 @@ def member(view: ReadView) -> Member:
         unanswered=up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
+        drained=host.is_drained,
         hazard=view.hazard,
         backend_crashes=view.recall(BackendCrashes),
         archive_problems=archive_problems(view),

@@ -202,7 +202,7 @@ def unready(view: View) -> tuple[str, ...]:
     Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
     """
     known = as_last_read(view)
-    if known is None or view.server.phase is not Phase.STANDBY or view.host.tags.nofailover:
+    if known is None or view.server.phase is not Phase.STANDBY or view.host.never_leads:
         return ()
     have = {slot.name: slot for slot in view.server.slots}
     names = wanted_slots.permanent_logical(known).keys() & known.cluster.status.slots.keys()

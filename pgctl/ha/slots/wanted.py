@@ -41,12 +41,15 @@ def observe(view: View) -> Retained:
 def retained(view: ReadView) -> Retained:
     """Slots of present members, this one included, and of those that vanished less than member_slots_ttl ago.
 
-    Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway.
+    Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway. A drained member
+    counts as present for the time that was announced.
     """
     present = {slot_name(member.name): view.now for member in streaming(view)}
     before = dict(view.recall(Retained).seen)
     inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in before}
-    merged = {**inherited, **before, **present}
+    awaited = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
+    drained = {name: view.now for name in awaited if name in view.cluster.status.retain_slots}
+    merged = {**inherited, **before, **drained, **present}
     keep = view.settings.member_slots_ttl
     lasting = {name for name, slot in _defined(view.settings).items() if slot.type == PHYSICAL}
     left_out = lasting | ({slot_name(name) for name in view.forgotten} - present.keys())
@@ -92,7 +95,7 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """The slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
     if not use_slots(view):
         return {}
-    names, may_lead = _for_members(view, leading=leading), leading or not view.host.tags.nofailover
+    names, may_lead = _for_members(view, leading=leading), leading or not view.host.never_leads
     found = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
     for name, slot in permanent(view).items():
         if may_lead if slot.type == PHYSICAL else keeps_logical(view, leading=leading):
@@ -102,7 +105,7 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
 
 def _for_members(view: ReadView, *, leading: bool) -> set[str]:
     followers = {name for name, member in owners(view).items() if expected_active(view, member, leading=leading)}
-    if not view.settings.member_slots_ttl or (view.host.tags.nofailover and not leading):
+    if not view.settings.member_slots_ttl or (view.host.never_leads and not leading):
         return followers
     kept = retained(view).names if leading else view.cluster.status.retain_slots
     return {*owners(view), *kept}
@@ -112,7 +115,7 @@ def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
     """Whether this member keeps permanent logical slots: it is the leader, or streams and may take over. Not in a standby
     cluster.
     """
-    may_lead = leading or not (view.host.tags.nofailover or _without_stream(view))
+    may_lead = leading or not (view.host.never_leads or _without_stream(view))
     return may_lead and view.settings.standby_cluster is None
 
 

@@ -146,6 +146,23 @@ class MemberConfig:
     registers_service: bool = False
     """Clients find the members through Consul's catalog."""
     site: str | None = None
+    tags_before_drain: Tags | None = None
+    """While the member is drained, these are the tags that it would have otherwise."""
+
+    @property
+    def is_drained(self) -> bool:
+        return self.tags_before_drain is not None
+
+    @property
+    def never_leads(self) -> bool:
+        """Whether it needs no slots for a promotion. A drained member keeps them, to be a candidate when the drain ends."""
+        return (self.tags_before_drain or self.tags).nofailover
+
+    def with_drain(self, cluster: Cluster | None) -> "MemberConfig":
+        """Returns the host with the tags of a drained member, if it is one in that reading."""
+        if cluster is None or not cluster.is_drained(self.name):
+            return self
+        return replace(self, tags=self.tags.drained(), tags_before_drain=self.tags)
 
     def reached_at(self, port: int | None) -> "MemberConfig":
         """The host with the port on which its running server still listens."""

@@ -60,7 +60,7 @@ def _is_leader(view: View) -> bool:
 
 
 def _version_of_settings(view: View) -> object:
-    return view.last_read and (view.last_read.revision(keys.CONFIG),)
+    return view.last_read and (view.last_read.revision(keys.CONFIG), view.last_read.revision(keys.DRAINS))
 
 
 class HostCare:

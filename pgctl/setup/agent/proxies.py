@@ -56,11 +56,11 @@ def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTE
 
 
 def write_heartbeat(view: View, path: str = heartbeat.PATH) -> None:
-    """Reports which settings that cycle has read. If this fails, pgctl-proxy.service watches the DCS itself."""
+    """Reports which settings and drains that cycle has read. If this fails, pgctl-proxy.service watches the DCS itself."""
     cluster = view.cluster
     if cluster is None or cluster.config is None:
         return
     # A DCS that was restored from a snapshot uses its revisions again.
-    version = ca.digest(ascii((cluster.revision(keys.CONFIG), cluster.config)))
+    version = ca.digest(ascii((cluster.revision(keys.CONFIG), cluster.config, cluster.revision(keys.DRAINS))))
     with suppress(OSError):
         heartbeat.write(version, view.now + view.settings.loop_wait + _HEARTBEAT_SLACK, path)

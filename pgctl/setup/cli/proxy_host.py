@@ -16,10 +16,12 @@ from pgctl.dcs.store import Applied
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
+from pgctl.model.drains import Drain
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
+from pgctl.primitives import net
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host
@@ -136,6 +138,7 @@ def follow(context: CommandContext) -> None:
     is_password_changing = bool(_superuser_section(own).get("previous_password"))
     problem = ""
     applied: object = None
+    applied_drain: Drain | None = None
     while host.text_of(layout.configuration) == text:
         try:
             cluster = context.read_cluster(journal=False)
@@ -153,6 +156,11 @@ def follow(context: CommandContext) -> None:
             applied = inputs
             problem = ""
             name, address = identity(text)
+            drain = cluster.drains.get(name)
+            if drain != applied_drain and drain is not None and drain.complete and _holds_address(cluster):
+                services.give_up_address()
+                context.print_message("this host is drained, so it has given up the virtual address")
+            applied_drain = drain
             has_entered = stored(cluster).hosts.get(name) == address
             if has_entered and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
                 return
@@ -163,6 +171,11 @@ def follow(context: CommandContext) -> None:
                 context.warn(error.with_hint)
             problem = error.message
             context.clock.sleep(_POLL_INTERVAL)
+
+
+def _holds_address(cluster: Cluster) -> bool:
+    address = stored(cluster).virtual_address
+    return bool(address) and net.is_own_address(address)
 
 
 def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:

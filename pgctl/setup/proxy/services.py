@@ -149,6 +149,11 @@ def enable_follower() -> None:
     _as_root([systemctl("enable", FOLLOWER)])
 
 
+def give_up_address() -> None:
+    """Has another host take the virtual address. This one takes it back only if no other can. Raises PgctlError."""
+    _as_root([systemctl("try-restart", KEEPALIVED.unit)])
+
+
 def certify(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> str:
     """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster.
 

@@ -59,6 +59,7 @@ PERMITTED = {
     "DELETE /pause": EVERYDAY,
     "POST /reinitialize": EVERYDAY,
     "POST /reinitialize-check": EVERYDAY,
+    "POST /drain": EVERYDAY,
     "POST /stop": OPERATORS,
     "POST /forget": OPERATORS,
     "POST /notify": OPERATORS,

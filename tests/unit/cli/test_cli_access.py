@@ -126,7 +126,16 @@ def test_no_document_shows_a_file_the_secrets_among_the_settings(site) -> None:
 
 def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) -> None:
     reader, operator = site.issue("bob"), site.issue("alice", "--operate")
-    everyday = {"/switchover", "/failover", "/restart", "/reload", "/pause", "/reinitialize", "/reinitialize-check"}
+    everyday = {
+        "/switchover",
+        "/failover",
+        "/restart",
+        "/reload",
+        "/pause",
+        "/drain",
+        "/reinitialize",
+        "/reinitialize-check",
+    }
     for method, path in ALL_ROUTES - {("POST", "/join")}:  # it has its own token
         assert site.ask(reader, method, path).status == 403, path
         assert site.ask(operator, "GET", f"/permission{path}").status == (200 if path in everyday else 403), path
@@ -145,6 +154,10 @@ def test_the_help_of_operate_names_the_command_of_each_operation_that_it_allows(
         operations.RELOAD: "reload",
         operations.PAUSE: "pause",
         operations.RESUME: "resume",
+        operations.BEGIN_DRAIN: "drain",
+        operations.END_SESSIONS: "drain",
+        operations.COMPLETE_DRAIN: "drain",
+        operations.END_DRAIN: "undrain",
         operations.REINITIALIZE: "reinit",
         operations.PLAN_CLONE: "reinit",
     }

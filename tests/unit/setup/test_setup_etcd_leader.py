@@ -3,6 +3,7 @@
 import pytest
 
 from pgctl.model.cluster import Cluster, Leader, Revision
+from pgctl.model.drains import Drain
 from pgctl.model.member import MemberName
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
@@ -33,3 +34,8 @@ CLUSTER = Cluster(
 def test_the_primary_is_avoided_first_and_then_the_synchronous_standby(names, leader, down, better):
     voters = [EtcdStatus(name, "", "timed out" if name in down else "", leads=name == leader) for name in names]
     assert etcd_leader.better_host(CLUSTER, voters) == better
+
+
+def test_it_leaves_a_drained_host():
+    voters = [EtcdStatus(name, "", leads=name == "c") for name in "abc"]
+    assert etcd_leader.better_host(CLUSTER._replace(drains={"c": Drain()}), voters) == "b"

@@ -29,8 +29,9 @@ class Host:
         self.follower = Follower([str(self.certificate)], str(self.heartbeat))
         self.now = 100.0
 
-    def agent_reads(self, revision=1, **config):
-        cluster = SimpleNamespace(config=config, revision={keys.CONFIG: revision}.get) if revision else None
+    def agent_reads(self, revision=1, drains=0, **config):
+        revisions = {keys.CONFIG: revision, keys.DRAINS: drains}
+        cluster = SimpleNamespace(config=config, revision=revisions.get) if revision else None
         proxies.write_heartbeat(SimpleNamespace(cluster=cluster, now=self.now, settings=Settings()), str(self.heartbeat))
 
     def count_starts(self):
@@ -123,3 +124,9 @@ def test_the_watcher_starts_without_anything_large(monkeypatch):
     assert error.startswith("error: cannot keep the proxies configured") and "no such user" in error
     modules = {line.split()[-1] for line in imports}
     assert watcher.__name__ in modules and not modules & {"enum", "re", "socket", "subprocess", "typing"}
+
+
+def test_a_drain_starts_the_follower_which_moves_the_virtual_address(host):
+    host.count_starts()
+    host.agent_reads(drains=7)
+    assert host.count_starts() == 1

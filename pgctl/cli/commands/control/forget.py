@@ -88,9 +88,8 @@ def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name:
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
     """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
     slots, proxy = cluster.status.retain_slots, cluster.settings.proxy
-    return (
-        target.registered(cluster) | set(proxy.hosts if proxy else ()) | {word for word in words if slot_name(word) in slots}
-    )
+    with_slot = (word for word in words if slot_name(word) in slots)
+    return target.registered(cluster).union(proxy.hosts if proxy else (), cluster.drains, with_slot)
 
 
 def check_names(cluster: Cluster, names: Sequence[str]) -> None:

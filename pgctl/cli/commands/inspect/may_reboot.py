@@ -26,7 +26,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     Use it as in `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host. That is so if no
     standby could replace its primary, if it has a synchronous or the last standby that the cluster depends on, if etcd
     needs it for a quorum, or if the clients' address needs it. Exits with status 4 if the DCS does not answer. The answer
-    is not a reservation, so reboot one host at a time.
+    is not a reservation, unlike `pgctl drain`, so reboot one host at a time.
     """
     context.require_dcs()  # what an agent last saw of etcd's quorum is too old for this
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
@@ -40,7 +40,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
         other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
     if reading.cluster is not None and context.own_etcd and not reading.votes:
-        reasons += ("the members of etcd could not be read, so its quorum is unknown",)
+        reasons += (reboot.VOTES_UNREAD,)
     lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else (f"{name} may go down now.",)
     value = {"cluster": scope, "member": name, "may_reboot": not reasons, "reasons": list(reasons)}
     table = Table(tuple(value), ((scope, name, str(not reasons).lower(), "; ".join(reasons)),))

@@ -41,8 +41,8 @@ Grants = tuple[Grant, ...]
 @click.option(
     "--operate",
     is_flag=True,
-    help="With `new`: the file may not only read, but also run switchover, failover, restart, flush, reload, pause, resume "
-    "and reinit. That is enough to cause an outage, to lose commits, and to replace a standby's data.",
+    help="With `new`: the file may not only read, but also run switchover, failover, restart, flush, reload, pause, resume, "
+    "drain, undrain and reinit. That is enough to cause an outage, to lose commits, and to replace a standby's data.",
 )
 @click.option("--expires", type=options.Duration(min=1), help="With `new`: how long the file is valid.  [default: 90d]")
 def access(context: CommandContext, what: str, names: tuple[str, ...], operate: bool, expires: float | None) -> None:

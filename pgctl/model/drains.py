@@ -1,0 +1,58 @@
+"""The key `drains` marks the members that an operator has taken out of service, for work on their hosts. Pure.
+
+All marks are in one key, so that a conditional write decides between two drains at once. A mark does not expire.
+"""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_moment
+
+LONGEST = 30 * 86400
+"""A drain may be announced for at most so many seconds."""
+_LAST_MOMENT = 2**36
+
+
+class Drain(NamedTuple):
+    """The times are seconds since 1970."""
+
+    by: str = ""
+    at: float = 0
+    until: float = 0
+    """Until then the member's absence is no fault."""
+    complete: bool = False
+    """The member has given up its roles and its sessions. Until it has, it still takes over if there is no leader."""
+    host: str = ""
+    """The member's key, which has its address too, ends while the host is down."""
+    nofailover: bool = False
+    """The member's own configuration keeps it from being promoted."""
+
+    def __str__(self) -> str:
+        state = "drained" if self.complete else "being drained"
+        period = f"from {show_moment(moment(self.at))} until {show_moment(moment(self.until))}"
+        return f"{state} by {self.by or 'an unknown user'}, {period}"
+
+    def to_output(self) -> dict[str, object]:
+        """Returns the fields for JSON and YAML."""
+        times = {"at": moment(self.at).isoformat(), "until": moment(self.until).isoformat()}
+        return {"by": self.by, **times, "complete": self.complete}
+
+
+Drains = Mapping[str, Drain]
+"""The marks, by the member's name."""
+
+
+def moment(seconds: float) -> datetime:
+    return datetime.fromtimestamp(int(min(seconds, _LAST_MOMENT)), UTC)
+
+
+def read(text: str) -> Drains:
+    """Reads the key, and raises on no text."""
+    marks = json_values.fields(json_values.load(text))
+    return {name: json_values.record(Drain, mark) for name, mark in sorted(marks.items()) if json_values.fields(mark)}
+
+
+def write(drains: Drains) -> str:
+    return json_values.dump({name: drain._asdict() for name, drain in drains.items()})

@@ -1,0 +1,63 @@
+"""What drained members mean for the verdict: which findings are expected, and when a drain needs a person. Pure."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pgctl.model import drains, election, failover_outcome, forecast, membership
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import Tags
+from pgctl.primitives.units import show_moment
+from pgctl.verdict.finding import Finding
+from pgctl.verdict.reading import Reading
+
+OF_ABSENCE = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "replay", "unfit"})
+"""These checks have findings about a member while its host goes down, is down, or comes back."""
+
+
+def may_be_absent(reading: Reading) -> set[str]:
+    """Returns the drained standbys whose announced time has not run out."""
+    marks = reading.known.drains.items() if reading.known else ()
+    return {name for name, drain in marks if reading.now.timestamp() < drain.until and name != reading.last_leader}
+
+
+def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
+    """Returns whether a finding of that check only says what an operator has announced by a drain."""
+    absent = may_be_absent(reading)
+    if not absent or check != "successor":
+        return check in OF_ABSENCE and finding.member in absent
+    cluster = reading.picture.cluster
+    others = (each for each in membership.with_silent(cluster) if each.name not in (cluster.leader_name, *absent))
+    return all(each.tags.nofailover for each in others) and not all(cluster.drains[name].nofailover for name in absent)
+
+
+def forgotten(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    for name, drain in cluster.drains.items():
+        if reading.now.timestamp() >= drain.until:
+            longer = reading.command("drain", name, "--for", "1h")
+            yield Finding(
+                f"{name} is still drained, and was due back at {show_moment(drains.moment(drain.until))}",
+                f"it is {drain}",
+                f"run `{reading.command('undrain', name)}`, or `{longer}` if the work continues",
+                name,
+            )
+
+
+def lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    if reading.known is not None and reading.known.drains:
+        yield "Drain", "; ".join(f"{name} is {drain}" for name, drain in reading.known.drains.items())
+
+
+def takeover(cluster: Cluster, reading: Reading) -> str | None:
+    """Returns how a drained member could replace the lost leader, or None if none could."""
+    names = [name for name, drain in cluster.drains.items() if not drain.nofailover and name in reading.statuses]
+    statuses = {**reading.statuses, **{name: replace(reading.statuses[name], tags=Tags()) for name in names}}
+    forced = election.of_answers(cluster, statuses, FailoverRequest(None, None))
+    best = next(iter(election.eligible(forced, election.candidates(cluster, statuses))), None)
+    if best is None or best not in names:
+        return None
+    advice = f"{best} could take over, but is drained: run `{reading.command('undrain', best)}`"
+    if best in failover_outcome.if_leader_fails(cluster, statuses).candidates:
+        return f"{advice}."
+    loss = forecast.of_switchover(cluster, FailoverRequest(None, best), statuses, "failover").loss
+    return f"{advice}, and then `{reading.command('failover', '--candidate', best)}`. {loss}"

@@ -1,0 +1,45 @@
+"""What a drain changes on the member, and what it keeps."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.dcs.kubernetes.options import LabelNames, pod_labels
+from pgctl.ha.reporting import member_key
+from pgctl.ha.slots import wanted
+from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.view import MemberConfig, View
+from pgctl.model.cluster import Cluster, Leader, Status
+from pgctl.model.documents.member import write_member
+from pgctl.model.drains import Drain
+from pgctl.model.member import Member
+from pgctl.model.server import Phase, ServerState
+
+CLUSTER = Cluster("prod", Leader("a", 1), (Member("a"), Member("b")), drains={"b": Drain(until=9000, complete=True)})
+
+
+def view_of(name, cluster=CLUSTER):
+    return View(5000, 5000, MemberConfig(name, "", "", "").with_drain(cluster), ServerState(Phase.STANDBY), cluster)
+
+
+@pytest.mark.parametrize(
+    ("leader", "complete", "applies"), [("a", False, True), (None, True, True), (None, False, False), ("b", True, False)]
+)
+def test_when_a_drain_applies(leader, complete, applies):
+    cluster = CLUSTER._replace(leader=leader and Leader(leader, 1), drains={"b": Drain(complete=complete)})
+    assert member_key.member(view_of("b", cluster)).tags.nofailover is applies
+
+
+def test_its_pod_leaves_the_service_of_the_standbys():
+    assert pod_labels(LabelNames(), write_member(member_key.member(view_of("b"))), leads=False) == {"role": None}
+
+
+def test_it_keeps_the_slots_of_a_candidate():
+    assert wanted.keeps_logical(view_of("b")) and "a" in wanted.wanted(view_of("b"), leading=False)
+
+
+def test_the_leader_keeps_its_slot_for_the_announced_time():
+    absent = CLUSTER._replace(members=(Member("a"),), status=Status(retain_slots=("a", "b")))
+    view = replace(view_of("a", absent), memory=Memory().put(wanted.Retained((("b", 0),))))
+    assert wanted.retained(view).names == ("a", "b")
+    assert wanted.retained(replace(view, wall=9001)).names == ("a",)
