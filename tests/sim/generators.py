@@ -43,6 +43,7 @@ class Act:
             modes.UPGRADE_LIVE,
             modes.GO_BACK,
             modes.SCHEDULED_RESTART,
+            modes.DRAIN,
         )
 
     @property

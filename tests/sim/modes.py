@@ -40,6 +40,8 @@ DYING = "kill postmaster"
 LOSE_WITNESS = "lose witness"
 SCHEDULED_RESTART = "scheduled restart"
 """Of all members, which take turns."""
+DRAIN = "drain"
+"""The member is drained for as long as the act lasts, whether or not the cluster can spare it."""
 REQUESTS = ("switchover", "switchover", "scheduled switchover", "failover", "restart", "reinitialize")
 """Orders that the swarm also draws several at a time."""
 WRITTEN_REQUEST = "written request"

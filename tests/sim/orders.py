@@ -63,6 +63,7 @@ class Operator:
             "pause": lambda: self._pause(act.lasts),
             "restart": lambda: self._send(node, "POST", schema.RESTART, {}),
             modes.SCHEDULED_RESTART: lambda: self._schedule_restart(act),
+            modes.DRAIN: lambda: self._drain(act, node),
             "reinitialize": lambda: self._reinitialize(act, node),
             "stray slots": lambda: self._slots(node, (modes.KEPT, modes.STRAY)),
             "gone member": self._come_and_go,
@@ -102,6 +103,26 @@ class Operator:
         body = {"schedule": self._wall(act.number).isoformat(), "in_turn": True}
         sent = [self._send(node, "POST", schema.RESTART, body) for node in self._nodes.values()]
         return any(sent)
+
+    def _drain(self, act: Act, node: Node) -> bool:
+        """Makes the requests of `pgctl drain` and `undrain`, and repeats them as a person would."""
+        ends_at = self._world.now + act.lasts
+
+        def proceed(*, is_first: bool = False) -> None:
+            drain = self._admin.read(budget=SOON).drains.get(node.name)
+            if drain is not None and self._world.now >= ends_at:
+                for each in self._nodes.values():
+                    self._send(each, "POST", schema.DRAIN, {"step": "end", "member": node.name})
+            elif drain is not None and is_first and self.leader == node.name:
+                self._world.note(ActBegan(self._world.now, "switchover", node.name, self._world.now, order=True))
+                self._ask_for(act, FailoverRequest(node.name))
+            elif drain is not None and not drain.complete:
+                self._send(node, "POST", schema.DRAIN, {"step": "complete", "member": node.name})
+            if drain is not None or self._world.now < ends_at + PATIENCE:  # a stalled agent may still store the mark
+                self._world.at(2.0, proceed)
+
+        self._world.at(0.5, lambda: proceed(is_first=True))
+        return self._send(node, "POST", schema.DRAIN, {"step": "begin", "member": node.name, "seconds": act.lasts})
 
     def _reinitialize(self, act: Act, node: Node) -> bool:
         body = {"force": act.number > 10, "accept_data_loss": act.number > 20}

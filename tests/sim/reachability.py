@@ -77,11 +77,12 @@ def _can_serve(world: World, cluster: Cluster, present: frozenset[str]) -> bool:
     if settings.pause or settings.standby_cluster is not None or cluster.upgrade.open or cluster.upgrade.keeper:
         return False
     able = (spread.of(world)[0] or frozenset()) & present - record.nofailover
-    able = {name for name in able if world.servers[name].timeline >= cluster.history.timeline}
+    drained = {name for name, drain in cluster.drains.items() if drain.complete}
+    able = {name for name in able - drained if world.servers[name].timeline >= cluster.history.timeline}
     if settings.failsafe_mode and cluster.failsafe is not None:
         able &= cluster.failsafe.keys()
     if not settings.synchronous:
         return bool(able)
     enough_votes = len(present.intersection(sync.standbys)) > sync.quorum
     able = {name for name in able if sync.leads(name) or (sync.is_standby(name) and enough_votes)}
-    return any(not settings.synchronous_mode_strict or present - record.nosync - {name} for name in able)
+    return any(not settings.synchronous_mode_strict or present - record.nosync - {name, *cluster.drains} for name in able)

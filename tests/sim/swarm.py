@@ -20,6 +20,7 @@ TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_
 FIRST_WITH_SITES = 1000
 """Earlier seeds have neither sites nor batch jobs, because tests rely on what they play."""
 FIRST_WITH_RESTARTS = 2000
+FIRST_WITH_DRAINS = 2000
 FIRST_WITH_LEADER_ALONE = 2_000_000
 QUESTIONS = 4
 SITES = ("east", "east", "west", "north")
@@ -77,7 +78,8 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
         return in_sites(seed, draw_with_probes(seed, more))
     if mode is Mode.SWARM:
         drawn = with_leader_alone(seed, draw(seed, more))
-        return replace(with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn))), questions=QUESTIONS)
+        drawn = with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn)))
+        return replace(with_drains(seed, drawn), questions=QUESTIONS)
     return generators.draw(seed, mode, more=more)
 
 
@@ -103,6 +105,17 @@ def with_scheduled_restart(seed: int, plan: Plan) -> Plan:
     rng = random.Random(f"restart {seed}")
     at = max(0.0, rng.choice(plan.acts).at - rng.uniform(2, 15))
     acts = (*plan.acts, Act(at, modes.SCHEDULED_RESTART, LEADER, lasts=25.0, number=5.0))
+    return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
+
+
+def with_drains(seed: int, plan: Plan) -> Plan:
+    """Every fourth history has a drain, or two at once, shortly before another act."""
+    if seed < FIRST_WITH_DRAINS or seed % 8 not in (5, 6):
+        return plan
+    rng = random.Random(f"drain {seed}")
+    at = max(0.0, rng.choice(plan.acts).at - rng.uniform(0, 12))
+    members = rng.sample((LEADER, SYNCHRONOUS, OTHER), rng.choice((1, 1, 2)))
+    acts = (*plan.acts, *(Act(at, modes.DRAIN, member, rng.choice((8.0, 20.0, 45.0))) for member in members))
     return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 

@@ -11,7 +11,7 @@ from functools import partial
 
 from pgctl.model.server import Phase
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
-from tests.sim.modes import Mode
+from tests.sim.modes import DRAIN, Mode
 from tests.sim.postgres_model import RECORD
 from tests.sim.record import ActBegan, Record
 from tests.sim.record_agents import ConfigSet
@@ -265,6 +265,9 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     age = truth.cycle + truth.ttl
     is_open = asked.place.reaches_dcs and not asked.place.closed_ports
     is_reconfigured = any(isinstance(each, ConfigSet) and 0 <= asked.at - each.at <= age for each in record.events)
+    drains = (act for act in record.events if isinstance(act, ActBegan) and act.kind == DRAIN)
+    if any(act.at <= asked.at <= act.until + 2 * age for act in drains):
+        return False
     is_calm = not truth.is_paused and not is_reconfigured and _is_steady(truth) and all(truth.etcd.values())
     standbys = {name for name in truth.members if not _is_leader(truth, name)}
     has_candidate = bool(standbys - record.nofailover - record.nosync)
