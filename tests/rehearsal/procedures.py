@@ -10,10 +10,12 @@ from functools import partial
 from subprocess import check_call
 from typing import NamedTuple
 
+from pgctl.verdict.alerts import WORSE_FOR
 from tests.docs.pages import blocks
 from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts, pages
 from tests.rehearsal.pages import HOSTS, LAPTOP, STAGING, Section
+from tests.rehearsal.reader import Reader
 
 MAKING = ("install", "applications", "production", "backups", "address", "alerts")
 """These sections make the cluster. A command that several pages show is typed once."""
@@ -53,6 +55,30 @@ def on_all(action, site=HOSTS):
 
 def as_printed(stage, section):
     stage.play(section.commands)
+
+
+def patch_and_reboot(stage, section):
+    """No server fails a query. A connection through the virtual address cannot outlast a move of that."""
+    timeline = _timeline(stage)
+    _, without_pooler = stage.connection_strings()
+    with Reader(without_pooler, stage.noted("password")) as reader:
+        *work, last_undrain = section.commands
+        stage.play(work)
+        hosts.control("crash", last_undrain.host)  # these hosts boot before any alert would be due
+        time.sleep(2 * WORSE_FOR)
+        hosts.control("power", last_undrain.host)
+        stage.play([last_undrain])
+    moves = sum("virtual address has left" in command.printed for command in section.commands)
+    failed = reader.failed_queries
+    print(f"a reader got {reader.answers} answers, the address moved {moves} times, and these queries failed: {failed}")
+    if not reader.answers or len(failed) > moves or any(re.search("FATAL|ERROR|terminating", each) for each in failed):
+        raise Failed(f"a reader noticed the drains: {failed}")
+    if _timeline(stage) != timeline + 1:
+        raise Failed("the primary has not moved exactly once")
+
+
+def _timeline(stage):
+    return int(hosts.sql(stage.with_role("Leader"), "SELECT pg_walfile_name(pg_current_wal_lsn())")[:8], 16)
 
 
 def make_cluster(stage, sections):
@@ -334,7 +360,7 @@ ORDER = {
     "change-parameter": as_printed,
     "restart-cron": restart_from_cron,
     "move-primary": as_printed,
-    "reboot": as_printed,
+    "reboot": patch_and_reboot,
     "replace-member": replace_member,
     "remove-member": remove_member,
     "add-member": add_member,
