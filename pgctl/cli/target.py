@@ -126,7 +126,7 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     found = tuple((member, place[0], place[1]) for member, place in places if place)
     if not found and selected and selected[0].state == membership.SILENT:
         raise PgctlError(
-            f"the address of {selected[0].name} is not known, as it is unreachable", hint="Look at pgctl-agent on its host."
+            f"the address of {selected[0].name} is not known, as it is unreachable", hint="Check the agent on its host."
         )
     if not found:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")

@@ -1,30 +1,78 @@
-"""How a person looks after a member's agent: with systemd on a host, with kubectl for a Pod. Pure."""
+"""How a person looks after a member's agent, which may be Patroni: with systemd on a host, with kubectl for a Pod. Pure."""
+
+from collections.abc import Collection
 
 from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
+
+AGENT = "pgctl-agent"
+PATRONI = "patroni"
+_SHARED_VERSION = "4.1.0"
+"""The agent publishes this version of Patroni as its own, so a key with it may be from either program."""
 
 
-def find_cause(cluster: Cluster | None, name: str) -> str:
+def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> tuple[str, ...]:
+    """Returns the service that a member runs. If the member does not show that, it returns those of its cluster."""
+    members = cluster.members if cluster is not None else ()
+    known = {str(each.name): PATRONI for each in members if each.version not in (None, _SHARED_VERSION)}
+    known |= {each.name: PATRONI if each.patroni else AGENT for each in answers if each.answered}
+    if name in known:
+        return (known[name],)
+    seen = set(known.values())
+    if cluster is not None and "events" in cluster.revisions:  # every leader that runs pgctl writes this key
+        seen.add(AGENT)
+    elif cluster is not None and "initialize" in cluster.revisions:
+        seen.add(PATRONI)
+    return tuple(sorted(seen)) or (AGENT,)
+
+
+def program(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
+    """Returns `programs` as the object of a sentence."""
+    return " or ".join(programs(cluster, name, answers))
+
+
+def find_cause(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """For an agent that is unreachable, and may still run. Not a restart: it may be unable to start again."""
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
-    return (
-        f"run `systemctl start pgctl-agent` on the host of {name} if it is stopped. If that does not help, check the "
-        "network, and run `pgctl doctor` and `journalctl -u pgctl-agent` there"
-    )
+    services = programs(cluster, name, answers)
+    first_step = start(cluster, name, answers)
+    if len(services) == 1:
+        first_step = f"run `systemctl start {services[0]}` on the host of {name} if it is stopped"
+    doctor = "`pgctl doctor` and " if services == (AGENT,) else ""  # a host of Patroni may have no pgctl
+    return f"{first_step}. If that does not help, check the network, and run {doctor}`{_journalctl(services)}` there"
 
 
-def log(cluster: Cluster, name: str) -> str:
+def log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """Returns the agent's log and how to read it, as the object of a sentence."""
     kubectl = _kubectl(cluster)
-    command = f"`{kubectl} logs {name}`" if kubectl else f"`journalctl -u pgctl-agent` on the host of {name}"
-    return f"the agent's log ({command})"
+    services = programs(cluster, name, answers)
+    command = f"`{kubectl} logs {name}`" if kubectl else f"`{_journalctl(services)}` on the host of {name}"
+    return f"Patroni's log ({command})" if services == (PATRONI,) else f"the agent's log ({command})"
 
 
-def start(cluster: Cluster, names: str = "") -> str:
+def patroni_log(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str | None:
+    """Returns the command that takes the place of `pgctl explain` for a member of Patroni, or without a name for all."""
+    if programs(cluster, name, answers) != (PATRONI,):
+        return None
+    if kubectl := _kubectl(cluster):
+        return f"{kubectl} logs {name or 'POD'}"
+    return f"{_journalctl((PATRONI,))} # on {name or 'each member'}"
+
+
+def start(cluster: Cluster | None, names: str = "", answers: Collection[PeerStatus] = ()) -> str:
     """How these members come back; without names, how the cluster gets another one."""
     if kubectl := _kubectl(cluster):
         return f"get the Pod {names} running (`{kubectl} get pods`)" if names else f"add a Pod by `{kubectl} scale`"
-    return f"start pgctl-agent on the host of {names} if it is stopped" if names else "start pgctl-agent on another host"
+    service = program(cluster, names, answers)
+    if not names:
+        return f"start {service} on another host"
+    which = ", whichever is enabled," if len(programs(cluster, names, answers)) > 1 else ""
+    return f"start {service}{which} on the host of {names} if it is stopped"
+
+
+def _journalctl(services: Collection[str]) -> str:
+    return " -u ".join(("journalctl", *services))
 
 
 def _kubectl(cluster: Cluster | None) -> str | None:

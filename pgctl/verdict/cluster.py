@@ -74,7 +74,8 @@ def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> F
         cause += f"; no progress for {show_duration(idle)}"
     if idle < STALLED_AFTER:
         return finding._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
-    remedy = f"check the disks and the network of {name} and of its source, and read {agent_advice.log(cluster, name)}"
+    log = agent_advice.log(cluster, name, reading.answers)
+    remedy = f"check the disks and the network of {name} and of its source, and read {log}"
     return finding._replace(problem=f"{problem}, and has stalled", cause=cause, remedy=remedy)
 
 
@@ -147,7 +148,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     for member in cluster.members:
         if (failure := _failure(cluster, reading, member.name)) is not None and failure.work == "bootstrap":
             return f"fix what keeps {member.name} from creating the cluster"
-    explain = reading.command("explain", "-v")
+    explain = reading.explanation()
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
@@ -167,7 +168,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     complete = dict.fromkeys((reading.last_leader or "the former primary", *synchronous))
     running = {name for name, shown in reading.picture.members.items() if shown.source is not Source.NONE}
     if absent := [name for name in complete if name not in running]:
-        back = f"{agent_advice.start(cluster, ' or '.join(absent))}, which loses nothing"
+        back = f"{agent_advice.start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
     else:
         back = f"fix what keeps {' or '.join(complete)} from becoming the leader, which loses nothing"
     if (takeover := drained.takeover(cluster, reading)) is not None:
@@ -184,7 +185,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
 def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns what to do about a member with a problem."""
     member = cluster.member(name)
-    logs = agent_advice.log(cluster, name)
+    logs = agent_advice.log(cluster, name, reading.answers)
     if member is not None and member.failed_start is not None:
         return restarts.remedy(cluster, member.failed_start)
     if (failure := _failure(cluster, reading, name)) is not None and failure.hint:
@@ -196,7 +197,7 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         if name in reading.by_name and reading.by_name[name].answered:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
-        return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
+        return f"{agent_advice.find_cause(cluster, name, reading.answers)}{'' if name == cluster.leader_name else lost}"
     if (problem := _with_own_fix(cluster, reading, member)) is not None:
         return problem.hint
     is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
@@ -209,7 +210,9 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     if name == cluster.leader_name or member.problems:
         return f"look for the cause in the server's log and in {logs}"
     if not membership.is_streaming(member):
-        return f"look for the cause in the server's log and in {logs}. The agent has found no message about it"
+        has_searched = agent_advice.PATRONI not in agent_advice.programs(cluster, name, reading.answers)
+        nothing_found = ". The agent has found no message about it" if has_searched else ""
+        return f"look for the cause in the server's log and in {logs}{nothing_found}"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{sending}`"
 
@@ -266,7 +269,7 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     yield Finding(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        agent_advice.start(cluster) if alone else reading.command("explain", "-v"),
+        agent_advice.start(cluster, "", reading.answers) if alone else reading.explanation(),
         severity=Severity.WARNING if alone else None,
         follows=(("standby", ""),),
     )
@@ -281,9 +284,7 @@ def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             continue
         if name in reported or cluster.upgrade.apart(name) or not reading.statuses[name].answered:
             continue
-        yield Finding(
-            f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.command("explain", name), name
-        )
+        yield Finding(f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.explanation(name), name)
 
 
 def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -303,12 +304,11 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         if held <= MUCH_WAL:
             continue
         if name in of_member:
-            owner, remedy = f"the member {of_member[name]}", reading.command("explain", of_member[name])
+            owner, remedy = f"the member {of_member[name]}", reading.explanation(of_member[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
-            remedy = (
-                f"start pgctl-agent on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
-            )
+            program = agent_advice.program(cluster, name, reading.answers)
+            remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
         elif name in cluster.settings.slots:
             owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")
         elif name == pair_setting.SLOT and cluster.settings.pair is not None:

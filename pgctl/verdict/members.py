@@ -62,16 +62,16 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     if answer.other_agent:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
     shown = reading.picture.members.get(answer.name)
+    log = agent_advice.log(reading.picture.cluster, answer.name, reading.answers)
     if shown is not None and shown.source is Source.DCS and shown.member.api_url:
         runs = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
         return (
             f"check whether a firewall blocks {shown.member.api_url}: {runs} has reported to the DCS within the last "
-            f"{show_duration(shown.age or 0)}. Otherwise read {agent_advice.log(reading.picture.cluster, answer.name)}"
+            f"{show_duration(shown.age or 0)}. Otherwise read {log}"
         )
     if shown is not None and answer.name in reading.listening and not answer.unserved:
-        log = agent_advice.log(reading.picture.cluster, answer.name)
         return f"check whether a firewall blocks {shown.member.api_url}, because its server answers. Otherwise read {log}"
-    return agent_advice.find_cause(reading.known, answer.name)
+    return agent_advice.find_cause(reading.known, answer.name, reading.answers)
 
 
 _ACCESS_FIXES = {
@@ -106,7 +106,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         return
     if (age := leader.report.looked_age_s or 0.0) > cluster.settings.ttl:
         evidence = f"its last cycle began {show_duration(age)} ago"
-        remedy = f"look for the cause in {agent_advice.log(cluster, leader.name)}"
+        remedy = f"look for the cause in {agent_advice.log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
         yield Finding(

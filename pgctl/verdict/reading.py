@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import election, events, failover_outcome
+from pgctl.model import agent_advice, election, events, failover_outcome
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Blocker, Reason
@@ -195,6 +195,10 @@ class Reading:
         if left == answering or len(left) > len(self.votes) // 2:
             return None
         return f"etcd would lose its quorum: {len(left)} of its {len(self.votes)} members would be left"
+
+    def explanation(self, name: str = "") -> str:
+        """Returns the command that says why that member does what it does, or without a name why all do."""
+        return agent_advice.patroni_log(self.known, name, self.answers) or self.command("explain", name or "-v")
 
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""

@@ -41,7 +41,7 @@ class RequestOutcome(StrEnum):
 Progress = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
-NO_ADDRESS = "the address of its API is not known. Check pgctl-agent on its host"
+NO_ADDRESS = "the address of its API is not known. Check the agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _POLL_INTERVAL = 1.0
 _TRIALS_TIMEOUT = 9.0

@@ -190,7 +190,7 @@ def check_request(
         known, silent = target.registered(cluster), list[str]()
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
         if request.candidate in membership.silent(cluster):
-            mistyped, silent = [], [f"{request.candidate} is unreachable. Check pgctl-agent on its host."]
+            mistyped, silent = [], [f"{request.candidate} is unreachable. Check the agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
         goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(

@@ -77,10 +77,10 @@ def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCl
     prod.store.delete("members/b", budget=5.0)
     row = found(prod)["standby b"]
     assert "its agent has not reported" in row["evidence"] and "replica and the state running" in row["evidence"]
-    assert "journalctl -u pgctl-agent" in row["remedy"]
+    assert "journalctl -u patroni" in row["remedy"]
     prod.agent("b").answers["GET", "/patroni"] = (404, "")
     rows = found(prod)
-    assert rows["standby b"]["remedy"].startswith("run `systemctl start pgctl-agent` on the") and "agent b" not in rows
+    assert rows["standby b"]["remedy"].startswith("run `systemctl start patroni` on the") and "agent b" not in rows
 
 
 def test_without_a_leader(prod: FakeCluster) -> None:
@@ -101,7 +101,7 @@ def test_an_agent_that_does_not_answer_is_a_finding(prod: FakeCluster) -> None:
         (401, "not authenticated", "set ctl.authentication here"),
         (403, "client certificate required", "ctl.certfile and ctl.keyfile"),
         (403, "Access is denied", "restapi.allowlist"),
-        (502, "bad gateway", "systemctl start pgctl-agent"),
+        (502, "bad gateway", "systemctl start patroni"),
     ],
 )
 def test_an_agent_that_refuses_is_not_dead(prod: FakeCluster, status: int, said: str, remedy: str) -> None:

@@ -552,9 +552,9 @@ def test_remove_without_anybody_to_ask(prod: FakeCluster) -> None:
     ("command", "code", "said"),
     [
         (("reinit", "d", "--force"), 1, "d"),
-        (("explain", "d"), 1, "d: the address of its API is not known. Check pgctl-agent on its host"),
+        (("explain", "d"), 1, "d: the address of its API is not known. Check the agent on its host"),
         (("dsn", "-m", "d"), 1, "the address of d is not known, as it is unreachable"),
-        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable. Check pgctl-agent on its host"),
+        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable. Check the agent on its host"),
         (("reload", "--force"), 1, "d"),
     ],
     ids=lambda value: value[0] if isinstance(value, tuple) else "",

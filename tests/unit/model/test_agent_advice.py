@@ -4,6 +4,10 @@ import pytest
 
 from pgctl.model import agent_advice, settings
 from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.member_report import MemberReport
+from pgctl.model.peer_status import PeerStatus
+from pgctl.rest.schema import COMPATIBLE_VERSION
 
 
 @pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
@@ -12,3 +16,27 @@ def test_only_pods_get_kubectl(advice):
     in_pod = advice(on_hosts._replace(pod_namespace="db"), "prod-1")
     assert "`kubectl -n db " in in_pod and "prod-1" in in_pod and "host" not in in_pod
     assert "kubectl" not in advice(on_hosts, "db1")
+
+
+def answer(name, *, patroni):
+    return PeerStatus(name, True, patroni=patroni, report=MemberReport(state="running"))
+
+
+@pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
+@pytest.mark.parametrize(
+    ("versions", "answers", "has_events", "named"),
+    [
+        ({"a": "3.0.2"}, [answer("b", patroni=False)], True, ["patroni"]),
+        ({"a": COMPATIBLE_VERSION}, [answer("a", patroni=True)], True, ["patroni"]),
+        ({"b": "4.1.5"}, [answer("a", patroni=False)], False, ["pgctl-agent"]),
+        ({"a": COMPATIBLE_VERSION}, [], True, ["pgctl-agent"]),
+        ({"b": "3.3.2"}, [answer("c", patroni=False)], False, ["patroni", "pgctl-agent"]),
+        ({}, [], False, ["patroni"]),
+        ({}, [], True, ["pgctl-agent"]),
+    ],
+)
+def test_it_names_what_the_member_runs_or_else_what_its_cluster_does(advice, versions, answers, has_events, named):
+    members = tuple(Member(name, version=version) for name, version in versions.items())
+    revisions = {"initialize": 1, "events": 2} if has_events else {"initialize": 1}
+    text = advice(Cluster("prod", members=members, revisions=revisions), "a", answers)
+    assert [program for program in ("patroni", "pgctl-agent") if program in text] == named

@@ -8,7 +8,7 @@ from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
-from pgctl.model import membership
+from pgctl.model import agent_advice, membership
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -42,10 +42,11 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
     if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
+        program = agent_advice.program(cluster, min(reasons))
         raise RequestRefused(
             f"{', '.join(reasons)} cannot be forgotten while it runs",
             detail="; ".join(reasons.values()),
-            hint="Stop pgctl-agent on its host, and its server, to remove it permanently.",
+            hint=f"Stop {program} on its host, and its server, to remove it permanently.",
         )
     listed = ", ".join(names)
     if not force:

@@ -13,6 +13,7 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.cli.views import without_store
+from pgctl.model import agent_advice
 from pgctl.model.documents import member_report
 from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
@@ -55,7 +56,8 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
         cluster, names = target.read_target(context, words)
         if not cluster.members:
             raise PgctlError(
-                f"no agent of {cluster.scope} reports to the DCS", hint="Start pgctl-agent on the members' hosts."
+                f"no agent of {cluster.scope} reports to the DCS",
+                hint=f"Start {agent_advice.program(cluster)} on the members' hosts.",
             )
         members = target.select_members(cluster, names)
         return members, survey.with_answers(context, cluster)
@@ -91,7 +93,7 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
             "name": name,
             "role": report.role,
             "state": report.state,
-            "problem": "it runs Patroni, which does not explain itself",
+            "problem": "it runs Patroni, which explains itself only in its log",
         }
     refused = answer.response.status in (401, 403)
     why = f": {member_operations.read_answer(answer).text}" if refused else ""
