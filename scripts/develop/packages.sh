@@ -29,6 +29,7 @@ from_debian() {
         need_etcd; need_zookeeper; need_balancers; need_backups
         browser >/dev/null || need_browser
         for each in patchelf apprise curl git strace; do command -v $each >/dev/null || echo $each; done
+        command -v etcdctl >/dev/null || echo etcd-client
         command -v ip >/dev/null || echo iproute2
         command -v systemd-analyze >/dev/null || echo systemd
         command -v php >/dev/null || echo php-cli php-pgsql
@@ -39,11 +40,12 @@ from_debian() {
 }
 # shellcheck disable=SC2086
 from_conda_forge() { need_later_postgresql && need_s3 && scripts/develop/kube-apiserver.sh $how; }
+from_pypi() { scripts/develop/peer.sh && scripts/develop/peer.sh 3.0; }
 
 failed=
 (need_postgresql) || failed=1
 # The three sources are used at the same time. Unlike jobs in the background, the commands of a pipeline hear Ctrl-C.
-(from_debian) >/dev/null | (from_conda_forge) >/dev/null | scripts/develop/peer.sh >/dev/null || true
+(from_debian) >/dev/null | (from_conda_forge) >/dev/null | (from_pypi) >/dev/null || true
 
 # What failed there is tried by itself, in a shell of its own, and says why it fails.
 later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
@@ -58,6 +60,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_gcs) || say "going on without an emulator of Google Cloud Storage"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/develop/peer.sh) || say "going on without Patroni"
+oldest_patroni=$(scripts/develop/peer.sh 3.0) || say "going on without Patroni 3.0"
 drivers=$(scripts/develop/drivers.sh) || say "going on without the drivers of applications"
 (need_german) || say "going on without a German locale"
 (need_browser >/dev/null) || say "going on without a browser"
@@ -91,6 +94,7 @@ tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/develop/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/develop/unpack.sh bookworm prometheus usr/bin/prometheus'
 tell Patroni "$patroni" scripts/develop/peer.sh
+tell 'Patroni 3.0' "$oldest_patroni" 'scripts/develop/peer.sh 3.0'
 tell drivers "$drivers" scripts/develop/drivers.sh
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
 tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'

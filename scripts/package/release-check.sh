@@ -21,7 +21,7 @@ part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
-part_patroni() { pytest --slow -m slow -k e2e_patroni; }
+part_patroni() { scripts/develop/peer.sh 3.3 >/dev/null && pytest --slow -m slow -k e2e_patroni; }
 part_deb() { scripts/hosts/deb-test.sh; }
 part_hosts() (
     # One round tries every loss in every mode. Further ones are for the figures of `make bench`.
