@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgctl.backup import checks, repository
+from pgctl.model import agent_advice
 from pgctl.model.backup import Ordinal, RepositoryState
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Extension
@@ -78,6 +79,9 @@ def _own(reading: Reading) -> str:
     ended = leader.report.last_backup if leader else None
     if ended is None and reading.known is not None and reading.known.settings.standby_cluster is not None:
         return "none known; a standby cluster takes none"
+    programs = agent_advice.programs(reading.known, reading.last_leader, reading.answers)
+    if ended is None and programs == (agent_advice.PATRONI,):
+        return "none known; Patroni does not report them"
     if ended is None:
         return "none known; `pgctl backup enable` sets them up"
     return f"taken by another program; the last ended {show_duration(reading.now.timestamp() - ended)} ago"

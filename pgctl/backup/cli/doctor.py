@@ -21,6 +21,8 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     known = any(answer.report.last_backup is not None or answer.report.archive_failure for answer in reading.answers)
     if not (archives or known or repository.in_use(cluster.settings) or cluster.settings.standby_cluster):
         remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
+        if any(answer.patroni for answer in reading.answers):
+            remedy = "make sure that another program takes them. `pgctl backup enable` needs pgctl-agent on every member"
         leader = reading.by_name.get(reading.last_leader)
         has_looked = leader is not None and leader.report.is_from_pgctl  # its own files may set up an archive
         problem = f"{cluster.scope} has no backups" if has_looked else f"no backups of {cluster.scope} are known"
