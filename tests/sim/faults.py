@@ -32,10 +32,6 @@ RECOVERIES = (0.5, 3.0, 10.0, 20.0)
 """Seconds for which servers replay WAL after a power cut."""
 JUMPS = {5.0: -3600.0, 8.0: -7.0, 15.0: 7.0, 30.0: 3600.0}
 """Seconds by which a wall clock jumps, by an act's number."""
-RETRIED_QUERY = "retried query"
-"""A large write that crashes whichever member is the primary, again and again, every `number` seconds that one is up."""
-HOT_PAGES = "hot pages"
-"""A standby needs `number` seconds to read the primary's hot pages."""
 WRITTEN_BY_QUERY = 4.0
 """Seconds of crash recovery."""
 
@@ -126,8 +122,8 @@ class Injector:
             "crash server": node.crash_server,
             "stop server": node.stop_server,
             "kill backend": node.kill_backend,
-            RETRIED_QUERY: lambda: self._retry_query(act.number, self._world.now + lasts),
-            HOT_PAGES: self._each(lambda each: self._span(each.server, "warms_for", lasts, act.number, 0.0)),
+            modes.RETRIED_QUERY: lambda: self._retry_query(act.number, self._world.now + lasts),
+            modes.HOT_PAGES: self._each(lambda each: self._span(each.server, "warms_for", lasts, act.number, 0.0)),
             "cancel commits": lambda: self._cancel(node),
             "hang server": lambda: self._hang(node, lasts),
             "hang disk": lambda: self._span(node.server, "disk_hangs", lasts, True, False),

@@ -12,10 +12,9 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from tests.sim import modes
-from tests.sim.faults import HOT_PAGES, RETRIED_QUERY
 from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
 from tests.sim.history import Outcome, run
-from tests.sim.modes import Mode
+from tests.sim.modes import HOT_PAGES, RETRIED_QUERY, Mode
 from tests.sim.record import ActBegan, JobStarted
 from tests.sim.swarm import SETUP_TTL
 

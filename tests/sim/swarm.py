@@ -22,6 +22,7 @@ FIRST_WITH_SITES = 1000
 FIRST_WITH_RESTARTS = 2000
 FIRST_WITH_DRAINS = 2000
 FIRST_WITH_LEADER_ALONE = 2_000_000
+FIRST_WITH_RETRIES = 2_000_000
 QUESTIONS = 4
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True)
@@ -127,6 +128,8 @@ def busy(seed: int, plan: Plan) -> Plan:
     acts = plan.acts
     if rng.random() < 0.5:
         acts = (rng.choice(AFTER_BATCH),)
+    elif seed >= FIRST_WITH_RETRIES and rng.random() < 0.5:
+        acts = (*acts, Act(rng.uniform(5, 40), modes.RETRIED_QUERY, LEADER, 30, number=rng.uniform(1, 8)))
     at = rng.choice(acts).at
     dirty = Act(max(0.0, at - rng.uniform(1, 12)), modes.BATCH, LEADER, 70, number=rng.uniform(0.5, 20))
     backlog = Act(max(0.0, at - rng.uniform(0.1, 2)), modes.BACKLOG, LEADER, 15, number=rng.uniform(0.5, 15))

@@ -13,7 +13,7 @@ from pgctl.model.server import Phase
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import DRAIN, Mode
 from tests.sim.postgres_model import RECORD
-from tests.sim.record import ActBegan, Record
+from tests.sim.record import ActBegan, Record, WritesEnded
 from tests.sim.record_agents import ConfigSet
 from tests.sim.record_statements import (
     ALERT,
@@ -268,6 +268,9 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     drains = (act for act in record.events if isinstance(act, ActBegan) and act.kind == DRAIN)
     if any(act.at <= asked.at <= act.until + 2 * age for act in drains):
         return False
+    ends = (end for end in record.events if isinstance(end, WritesEnded) and end.at <= asked.at)
+    if len({end.member for end in ends if end.how == "started over"}) > 1:
+        return False  # crashes have followed the primary, which is reported for minutes
     is_calm = not truth.is_paused and not is_reconfigured and _is_steady(truth) and all(truth.etcd.values())
     standbys = {name for name in truth.members if not _is_leader(truth, name)}
     has_candidate = bool(standbys - record.nofailover - record.nosync)
