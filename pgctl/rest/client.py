@@ -254,7 +254,9 @@ class MemberClient:
         servers = {name for name, knock in knocked.items() if knock.ended.wait(4 * _KNOCK) and knock.result()}
         return statuses, listening(self, [each for each in members if each.name not in knocks], statuses) | servers
 
-    def after_trials(self, members: Sequence[Member], *, budget: Seconds, longest: float) -> tuple[PeerStatus, ...]:
+    def after_trials(
+        self, members: Sequence[Member], *, budget: Seconds, longest: float, is_routine: bool = False
+    ) -> tuple[PeerStatus, ...]:
         """Has the members repeat their trials, and returns the status of each after them. `budget` is for one request.
 
         A member is asked again while its trials make progress, until `longest` seconds have passed.
@@ -263,8 +265,9 @@ class MemberClient:
         answers: dict[str, PeerStatus] = {}
         left: dict[str, int | None] = {}
         awaited = {str(member.name): member for member in members}
+        path = schema.with_trials(budget * 2 / 3, is_routine=is_routine)
         while awaited and (not answers or self._clock.now() < deadline):
-            for answer in self.status(list(awaited.values()), budget=budget, path=schema.with_trials(budget * 2 / 3)):
+            for answer in self.status(list(awaited.values()), budget=budget, path=path):
                 answers[answer.name] = answer
                 report = answer.report
                 if not report.trials_under_way or report.trials_left == left.get(answer.name):

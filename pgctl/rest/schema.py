@@ -71,9 +71,12 @@ BODY_LIMIT: Final = 1024 * 1024
 """Bytes of a request's body; more is answered 413."""
 
 
-def with_trials(wait: float) -> str:
-    """Returns the path of a detailed status for which the member first repeats its trials, and waits so long for them."""
-    return f"{DETAILED}&trials={wait:g}"
+def with_trials(wait: float, *, is_routine: bool = False) -> str:
+    """Returns the path of a detailed status for which the member first repeats its trials, and waits so long for them.
+
+    For a routine request it tries only a few databases. An agent of an earlier release ignores that, and tries all.
+    """
+    return f"{DETAILED}&trials={wait:g}" + ("&routine=true" if is_routine else "")
 
 
 def permission(path: str) -> str:

@@ -15,7 +15,7 @@ from pgctl.model.picture import Source
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
-from pgctl.verdict import checks, commits, drained, kept_data, promotion, proxies, scheduled, sites
+from pgctl.verdict import checks, commits, drained, kept_data, promotion, proxies, scheduled, sites, trials
 from pgctl.verdict.checks import Extension, Impact
 from pgctl.verdict.failover_forecast import WITHOUT_ANSWERS, Failover, failover
 from pgctl.verdict.finding import Finding, Severity
@@ -106,6 +106,7 @@ def judge(reading: Reading) -> Verdict:
         *_fast_failover_line(reading),
         *_dcs_line(reading),
         *kept_data.lines(reading),
+        *trials.lines(reading),
         *((f"Site {loss.site}", loss.text) for loss in site_losses),
     )
     # The level and the summary follow from the other fields, so they are filled in last.

@@ -50,12 +50,19 @@ def untried(reading: Reading) -> Iterator[Finding]:
     """Reports the databases that have not passed their trial, although nothing is known against them."""
     for answer in reading.answers:
         if answer.state == State.RUNNING and (why := hazards.untried(answer)):
-            remedy = f"run `{reading.command('doctor')}` again when the server is less busy"
-            yield Finding(f"{answer.name} {why}", "its trials have not ended, or got no answer in time", remedy, answer.name)
+            remedy = f"run `{reading.command('doctor')}`, which tries all, when the server is not too busy"
+            yield Finding(f"{answer.name} {why}", "its trials have not got that far, or had no answer", remedy, answer.name)
     for failure, names in _by_target(reading, Trial.SKIPPED):
         problem = f'the database "{failure.target}" cannot be tried on {", ".join(names)}'
         remedy = "let the agent's superuser into it, or check it yourself before a switchover"
         yield Finding(problem, "the error concerns only the agent's own session", remedy, cause=failure.message)
+
+
+def lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields a line of the verdict if some databases have no result, so that "healthy" does not seem to include them."""
+    running = (answer for answer in reading.answers if answer.state == State.RUNNING)
+    if counts := [f"{count} on {answer.name}" for answer in running if (count := answer.report.untried_databases)]:
+        yield "Databases", f"not checked, so their state is unknown: {', '.join(counts)}"
 
 
 def libraries(reading: Reading) -> Iterator[Finding]:

@@ -199,8 +199,9 @@ class RequestHandler:
             finally:
                 self._handing_on.release()
         if request.trials_within:
+            repeat_trials = partial(self._published_state.repeat_trials, request.is_routine)
             with suppress(Refused):  # the answer then has the last outcomes
-                yield from self._in("trials", self._published_state.repeat_trials, request.trials_within)
+                yield from self._in("trials", repeat_trials, request.trials_within)
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
         if request.endpoint == schema.DCS and request.method in schema.READS:

@@ -119,6 +119,11 @@ class HttpRequest:
         return min(wait or 0.0, _LONGEST_TRIALS)
 
     @cached_property
+    def is_routine(self) -> bool:
+        """Whether new trials of a few databases are enough."""
+        return parse_bool(self.query.get("routine")) is True
+
+    @cached_property
     def wants_catalogs(self) -> bool:
         """Whether the details need a new reading of the catalogs."""
         return self.detailed and parse_bool(self.query.get("catalogs")) is not False

@@ -4,6 +4,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 
 from pgctl.agent.shared.observations import Part, incarnation
 from pgctl.agent.shared.services import SharedServices
@@ -22,6 +23,15 @@ SOON = 3.0
 QUERY_WITHIN = Seconds(2.0)
 _LONGEST_RUN = 60.0
 """Seconds beyond two intervals for which an observation is good, so that one slow or failed run leaves no gap."""
+
+
+class Trigger(Enum):
+    """Why a collector runs."""
+
+    SCHEDULE = auto()
+    ROUTINE_REQUEST = auto()
+    """Monitoring may repeat it every minute, so its cost must not grow with the number of databases."""
+    FULL_REQUEST = auto()
 
 
 class Collector(ABC):
@@ -46,22 +56,22 @@ class Collector(ABC):
         return not self.needs_server or incarnation(view)
 
     @abstractmethod
-    def collect(self, view: View, is_requested: bool, /) -> float | None:
+    def collect(self, view: View, trigger: Trigger, /) -> float | None:
         """Observes and publishes. It may return the seconds until its next run. One thread at a time runs it."""
 
-    def run_for_request(self) -> None:
+    def run_for_request(self, trigger: Trigger = Trigger.ROUTINE_REQUEST) -> None:
         """Runs it in the caller's thread, after a run that is under way."""
-        pause = self._run(is_requested=True)
+        pause = self._run(trigger)
         if pause is not None:
             self.bring_forward(pause)
 
     def bring_forward(self, pause: float = 0.0) -> None:
         self._services.tasks.bring_forward(self.name, pause)
 
-    def _run(self, *, is_requested: bool = False) -> float | None:
+    def _run(self, trigger: Trigger = Trigger.SCHEDULE) -> float | None:
         with self._running:
             view = self._services.published_state.last_view
-            return SOON if self.needs_server and not is_askable(view) else self.collect(view, is_requested)
+            return SOON if self.needs_server and not is_askable(view) else self.collect(view, trigger)
 
     def _publish(self, view: View, fields: MemberReport, part: str | None = None, *, adds_to: str | None = None) -> None:
         """Publishes what was observed since that view. A collector names its parts if they can fail separately."""

@@ -11,14 +11,17 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-_ROUNDS_FOR_ALL = 60
-"""Unless somebody asks, so many rounds visit each database once. Each login may leave lines in the server's log."""
+_BUDGET = 10
+"""The most databases that a round opens a session in, unless all are requested."""
+_ROUNDS_FOR_ALL = 50
+"""Within the budget, so many rounds visit each database once. Each login may leave lines in the server's log."""
+_GOOD_FOR = 3600.0
+"""Seconds for which a result counts."""
 _RECENT = 300.0
-"""Seconds for which a result counts while its database waits for the next trial."""
+"""The same, once all databases have been requested."""
 _MOST_UNKNOWN = 3
 """After so many trials without an outcome, the server is left alone until the next round."""
 _MOST_PUBLISHED = 20
-_SKIPPED_FOR = 3600.0
 
 
 class DatabaseTrials:
@@ -30,7 +33,8 @@ class DatabaseTrials:
         """What was read in each database."""
         self._of_databases: Mapping[str, tuple[FailedTrial, ...]] = {}
         self._tried_at: dict[str, float] = {}
-        self._due: set[str] = set()
+        self._are_all_requested = False
+        self._are_some_requested = False
         self.untried: frozenset[str] = frozenset()
         """The databases that have no result that counts."""
         self.left = 0
@@ -45,9 +49,16 @@ class DatabaseTrials:
 
     def request_all(self, now: float) -> None:
         """Has the next round visit every database."""
-        self._due = set(self._tried_at)
-        self.untried |= {name for name, tried_at in self._tried_at.items() if now - tried_at > _RECENT}
+        self._are_all_requested = True
+        self.untried |= self._tried_before(now - _RECENT)
         self._on_progress()
+
+    def request_some(self) -> None:
+        """Has the next round use its whole budget."""
+        self._are_some_requested = True
+
+    def _tried_before(self, moment: float) -> set[str]:
+        return {name for name, tried_at in self._tried_at.items() if tried_at < moment}
 
     def try_databases(self, instance: Instance, names: tuple[str, ...], session: Connection) -> None:
         """Visits the databases that are due. `session` has just been opened in the agent's own database."""
@@ -55,6 +66,7 @@ class DatabaseTrials:
         self._of_databases = {name: self._of_databases[name] for name in names if self._of_databases.get(name)}
         self.untried = frozenset(name for name in names if name in self.untried or name not in self._tried_at)
         self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
+        self.untried |= self._tried_before(instance.clock.now() - _GOOD_FOR)
         due = self._next_round(instance)
         unknown = 0
         while due and unknown < _MOST_UNKNOWN:
@@ -69,18 +81,25 @@ class DatabaseTrials:
                 self.untried |= {name}
                 unknown += 1
         self.untried |= set(due)
-        self._due = set()
+        self._are_all_requested = False
+        self._are_some_requested = False
         self.left = 0
 
     def _next_round(self, instance: Instance) -> list[str]:
-        """Returns the databases that are requested, untried or failing, and a few others. The longest wait comes first."""
+        """Returns all databases if they are requested, and else those that fit the budget. The longest wait comes first."""
         by_wait = sorted(self._tried_at, key=self._tried_at.__getitem__)
+        if self._are_all_requested:
+            return by_wait
+        others = [name for name in by_wait if name != instance.section.database]
+        # A skipped database leaves an error in the server's log, so it rests until its result no longer counts.
         skipped = {name for name, failed in self._of_databases.items() if failed[0].trial == Trial.SKIPPED}
-        resting = {name for name in skipped if instance.clock.now() - self._tried_at[name] < _SKIPPED_FOR}
-        turns = [name for name in by_wait if name not in resting and name != instance.section.database]
-        failing = [name for name in turns if name in self._of_databases][:_MOST_PUBLISHED]
-        in_turn = turns[: math.ceil(len(turns) / _ROUNDS_FOR_ALL)]
-        due = {*self._due, *self.untried, *failing, *in_turn, instance.section.database}
+        turns = [name for name in others if name not in skipped]
+        failing = [name for name in turns if name in self._of_databases]
+        untried = [name for name in others if name in self.untried]
+        in_turn = others if self._are_some_requested else turns[: math.ceil(len(turns) / _ROUNDS_FOR_ALL)]
+        # Failing databases come first, so that a fix is noticed soon, but they leave half of the budget to the others.
+        by_urgency = list(dict.fromkeys((*failing[: _BUDGET // 2], *untried, *in_turn, *failing)))
+        due = {*by_urgency[:_BUDGET], instance.section.database}
         return [name for name in by_wait if name in due]
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:

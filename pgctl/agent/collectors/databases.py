@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 
 from pgctl.agent.collectors import collector
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.collectors.database_trials import DatabaseTrials
 from pgctl.agent.collectors.host import ConfigurationFiles
 from pgctl.agent.collectors.subscriptions import Subscriptions
@@ -72,11 +72,13 @@ class Databases(Collector):
             self._query(partial(self._read_catalogs, view))
             self._catalogs_read_at = clock.now()
 
-    def collect(self, view: View, is_requested: bool) -> None:
+    def collect(self, view: View, trigger: Trigger) -> None:
         instance = self._services.server.configured()
-        if is_requested or _occasion(view) != self._all_tried_for:
+        if trigger is Trigger.FULL_REQUEST or _occasion(view) != self._all_tried_for:
             self._all_tried_for = _occasion(view)
             self._trials.request_all(instance.clock.now())
+        elif trigger is Trigger.ROUTINE_REQUEST:
+            self._trials.request_some()
         if view.server.start_error:
             self._files.are_in_doubt = True
         volumes = data_check.volumes(instance, tail.files(instance))

@@ -1,6 +1,6 @@
 """Compares this member's observations with the leader's, so that an election knows its hazard."""
 
-from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
@@ -35,11 +35,11 @@ class OwnHazard(Collector):
         if _inputs(own) != self._compared and not own.trials_under_way:
             self.bring_forward()
 
-    def collect(self, view: View, is_requested: bool) -> float | None:
+    def collect(self, view: View, trigger: Trigger) -> float | None:
         """The last hazard stays while no leader answers: that is when an election needs it."""
         own = self._services.published_state.observations
         self._compared = _inputs(own)
-        hazard = self._compare(view.last_read, own, is_requested) if view.last_read else None
+        hazard = self._compare(view.last_read, own, trigger) if view.last_read else None
         if hazard is not None and hazard != self._hazard:
             self._hazard = hazard
             self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
@@ -48,7 +48,7 @@ class OwnHazard(Collector):
             return SOON
         return _SOONER if view.settings.proxy or self._is_incomplete else None
 
-    def _compare(self, cluster: Cluster, own: MemberReport, is_requested: bool) -> str | None:
+    def _compare(self, cluster: Cluster, own: MemberReport, trigger: Trigger) -> str | None:
         """Returns the hazard, which may be empty, or None if it is unknown.
 
         For a request the leader repeats its trials too, so that both outcomes are of the same moment.
@@ -58,7 +58,8 @@ class OwnHazard(Collector):
             return None
         if leader.name == self._services.name:
             return ""
-        path = schema.with_trials(_WITHIN / 2) if is_requested else schema.DETAILED_FOR_POLLS
+        with_trials = schema.with_trials(_WITHIN / 2, is_routine=trigger is Trigger.ROUTINE_REQUEST)
+        path = schema.DETAILED_FOR_POLLS if trigger is Trigger.SCHEDULE else with_trials
         (answer,) = self._services.client.status([leader], budget=_WITHIN, path=path)
         if not answer.reachable:
             return None

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import updates
 from pgctl.ha.types.view import View
@@ -16,7 +16,7 @@ class Updates(Collector):
 
     name = "updates"
 
-    def collect(self, view: View, _is_requested: bool) -> None:
+    def collect(self, view: View, _trigger: Trigger) -> None:
         postmaster = view.server.postmaster
         is_replaced = postmaster is not None and updates.is_replaced(postmaster.pid)
         proxies = updates.replaced_proxies(self._services.clock.wall()) if view.settings.proxy else None
@@ -38,7 +38,7 @@ class ConfigurationFiles(Collector):
         self.are_in_doubt = False
         """The next run has the files tried even if none has changed."""
 
-    def collect(self, view: View, _is_requested: bool) -> None:
+    def collect(self, view: View, _trigger: Trigger) -> None:
         server = self._services.server
         conf = view.memory.conf
         if conf is None:

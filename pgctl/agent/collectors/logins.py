@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.collectors import database_trials
-from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha import superseded
@@ -44,7 +44,7 @@ class Logins(Collector):
         running = [(member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING]
         return (server := super().condition(view)) and (server, running)
 
-    def collect(self, view: View, _is_requested: bool) -> float | None:
+    def collect(self, view: View, _trigger: Trigger) -> float | None:
         """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""
         instance = self._services.server.configured()
         others = _possible_upstreams(view)

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from pgctl.agent.collectors.collector import SOON, Collector
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
 from pgctl.model.member_report import MemberReport
@@ -29,7 +29,7 @@ class OtherAgents(Collector):
     def condition(self, view: View) -> object:
         return view.cluster is not None
 
-    def collect(self, view: View, _is_requested: bool) -> float | None:
+    def collect(self, view: View, _trigger: Trigger) -> float | None:
         now = self._services.clock.now()
         others = [member for member in view.cluster.members if member.name != view.me] if view.cluster else []
         calls = [ApiCall(each.name, each.api_url, path=schema.LIVENESS, is_poll=True) for each in others if each.api_url]

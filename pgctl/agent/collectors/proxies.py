@@ -1,6 +1,6 @@
 """Observes whether clients get through the proxies, and whether this host has the virtual address."""
 
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
 from pgctl.model import membership
@@ -28,7 +28,7 @@ class Proxies(Collector):
     def condition(self, view: View) -> object:
         return view.last_read is not None and view.last_read.settings.proxy is not None
 
-    def collect(self, view: View, _is_requested: bool) -> None:
+    def collect(self, view: View, _trigger: Trigger) -> None:
         self._publish(view, MemberReport(proxy=self._probe(view.last_read)))
         self._held_address = self._held_address[1], _holds_address(view.last_read)
         self.confirm_address(view)

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.services import SharedServices
@@ -38,7 +38,7 @@ class ServerLog(Collector):
         self._subscriptions = subscriptions
         self._watch = LogWatch(services.server, subscriptions.watch.note_logged)
 
-    def collect(self, view: View, _is_requested: bool) -> None:
+    def collect(self, view: View, _trigger: Trigger) -> None:
         self._publish(view, MemberReport(errors=self._watch.poll(view)))
         self._databases.suspect(self._watch.take_suspect_pages())
         if self._subscriptions.watch.is_due(self._services.clock.now()):

@@ -4,7 +4,7 @@ import math
 import threading
 from collections.abc import Mapping
 
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import NEVER
 from pgctl.ha.types.view import View
@@ -82,7 +82,7 @@ class Subscriptions(Collector):
         self.watch = SubscriptionWatch(services.server.failures)
         self._comparing = threading.Lock()
 
-    def collect(self, _view: View, _is_requested: bool) -> None:
+    def collect(self, _view: View, _trigger: Trigger) -> None:
         if self.watch.is_due(self._services.clock.now()):
             self._query(self.sample)
 

@@ -1,5 +1,6 @@
 """The table of the collectors, and which of them a request runs."""
 
+from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.collectors.hazard import OwnHazard
 from pgctl.agent.collectors.host import ConfigurationFiles, Updates
@@ -28,23 +29,23 @@ def tasks(services: SharedServices) -> list[Task]:
     hazard = OwnHazard(services)
     # Each of these may use what those before it have observed.
     with_trials = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
-    repeated_at = -_TRIALS_GOOD_FOR
+    repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
 
     def renew() -> None:
         updates.run_for_request()
         proxies.confirm_address(published.last_view)
         databases.renew_catalogs(published.last_view)
 
-    def repeat_trials() -> None:
-        nonlocal repeated_at
-        if services.clock.now() - repeated_at < _TRIALS_GOOD_FOR:
+    def repeat_trials(is_routine: bool) -> None:
+        trigger = Trigger.ROUTINE_REQUEST if is_routine else Trigger.FULL_REQUEST
+        if services.clock.now() - repeated_at[trigger] < _TRIALS_GOOD_FOR:
             return
         published.collected.put("request", Part(MemberReport(trials_under_way=True)))
         try:
             for each in with_trials:
-                each.run_for_request()
+                each.run_for_request(trigger)
         finally:
-            repeated_at = services.clock.now()
+            repeated_at[trigger] = services.clock.now()
             published.collected.put("request", Part(MemberReport(trials_under_way=False)))
 
     published.renew_observations = renew

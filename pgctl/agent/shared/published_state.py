@@ -119,8 +119,8 @@ class PublishedState:
         self.collected = Observations()
         self.renew_observations: Callable[[], None] = lambda: None
         """Queries the server for `observations`, unless that has just been done."""
-        self.repeat_trials: Callable[[], None] = lambda: None
-        """Tries again what a change of primary needs, and renews `observations`, unless that has just been done."""
+        self.repeat_trials: Callable[[bool], None] = lambda is_routine: None
+        """Tries again what a change of primary needs, unless that has just been done. With True, in only a few databases."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""

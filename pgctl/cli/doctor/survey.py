@@ -27,18 +27,18 @@ _CLUSTERS_AT_ONCE = 96
 """Each member that hangs takes a file descriptor meanwhile, of which a process usually has 1024."""
 
 
-def read(context: CommandContext, scope: str, *, trials: bool = True, patience: float = _ALL_TRIALS) -> Reading:
+def read(context: CommandContext, scope: str, *, trials: bool = True, is_routine: bool = False) -> Reading:
     """Reads the cluster as far as possible. Raises ConfigError, NoSuchCluster.
 
-    With `trials` the members repeat theirs. Those with many databases get `patience` more seconds.
+    With `trials` the members repeat theirs. For a routine check they try only a few databases, and else all.
     """
     try:
         cluster = context.with_alarms(context.read_keys(scope))
-        reading = with_answers(context, cluster, trials=trials)
+        reading = with_answers(context, cluster, trials=trials, is_routine=is_routine)
         if not trials or not _with_slow_trials(reading):
             return reading
         context.print_status("waiting for the members to try their databases")
-        context.warn(*_await_trials(context, reading, patience))
+        context.warn(*_await_trials(context, reading, is_routine=is_routine))
         return read(context, scope, trials=False)
     except StoreUnreachable as error:
         return without_store.reading(context, scope, error)
@@ -48,11 +48,14 @@ def _with_slow_trials(reading: Reading) -> set[str]:
     return {answer.name for answer in reading.answers if answer.report.trials_under_way}
 
 
-def _await_trials(context: CommandContext, reading: Reading, patience: float) -> list[str]:
+def _await_trials(context: CommandContext, reading: Reading, *, is_routine: bool) -> list[str]:
     """Waits for the trials that are under way. Returns warnings of unfinished ones, whose old outcomes are no good news."""
     slow = _with_slow_trials(reading)
     awaited = [member for member in reading.picture.cluster.members if member.name in slow]
-    answers = context.client.after_trials(awaited, budget=context.budget(_SLOW_TRIALS), longest=context.budget(patience))
+    longest = context.budget(0 if is_routine else _ALL_TRIALS)
+    answers = context.client.after_trials(
+        awaited, budget=context.budget(_SLOW_TRIALS), longest=longest, is_routine=is_routine
+    )
     return [
         f"{answer.name} has yet to try {answer.report.trials_left} of its databases; `pgctl doctor` waits for them"
         for answer in answers
@@ -60,14 +63,15 @@ def _await_trials(context: CommandContext, reading: Reading, patience: float) ->
     ]
 
 
-def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False) -> Reading:
+def with_answers(
+    context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False, is_routine: bool = False
+) -> Reading:
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     budget = context.budget(min(within, _FIRST_ANSWER) if trials else within)
     members = membership.with_silent(cluster)
-    answers, servers = context.client.status_and_listening(
-        members, budget=budget, path=schema.with_trials(budget * _SHARE_OF_TRIALS) if trials else schema.DETAILED
-    )
+    path = schema.with_trials(budget * _SHARE_OF_TRIALS, is_routine=is_routine) if trials else schema.DETAILED
+    answers, servers = context.client.status_and_listening(members, budget=budget, path=path)
     has_tried = trials and any(answer.answered and not answer.patroni for answer in answers)
     if has_tried and any(each.lag.replay for each in pictures.draw(cluster, answers).members.values()):
         # Each member has read its position after its own trials, so the lag may be only the WAL of the time between.
@@ -93,10 +97,10 @@ def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool =
     def ask(entry: Entry | Unread) -> tuple[Entry, Reading, list[str]] | Unread:
         if isinstance(entry, Unread):
             return entry
-        reading = with_answers(context, entry.cluster, trials=trials)
+        reading = with_answers(context, entry.cluster, trials=trials, is_routine=True)
         if not trials or not _with_slow_trials(reading):
             return entry, reading, []
-        unfinished = _await_trials(context, reading, 0)
+        unfinished = _await_trials(context, reading, is_routine=True)
         return entry, with_answers(context, entry.cluster), unfinished
 
     _ = context.client  # made here, so that all threads share it

@@ -61,7 +61,7 @@ def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str 
     The remote primary has no agent to ask, so it is taken to have all that its catalogs name, in the recorded versions.
     """
     published = services.published_state
-    published.repeat_trials()
+    published.repeat_trials(False)  # in all databases
     own = PeerStatus(services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", report=published.observations)
     try:
         recorded = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())

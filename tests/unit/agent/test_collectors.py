@@ -78,8 +78,11 @@ def test_requests_cannot_flood_the_servers_with_trials():
     standby = Standby()
     standby.hazard("a", "2.41")
     for _ in range(5):
-        standby.services.published_state.repeat_trials()
+        standby.services.published_state.repeat_trials(True)
     assert standby.services.client.asked == 2
+    for _ in range(5):  # a routine request does not stand in for a full one
+        standby.services.published_state.repeat_trials(False)
+    assert standby.services.client.asked == 3
 
 
 def test_a_new_observation_is_compared_at_once():
@@ -100,7 +103,7 @@ class Tables(Collector):
     name = "tables"
     needs_server = True
 
-    def collect(self, view, _is_requested):
+    def collect(self, view, _trigger):
         self._publish(view, MemberReport(unlogged_tables=("carts",)))
 
 

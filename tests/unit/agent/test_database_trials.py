@@ -6,6 +6,7 @@ import urllib3
 from pgctl.agent.collectors.database_trials import DatabaseTrials
 from pgctl.config.sections import PostgresSection
 from pgctl.model.member_report import MemberReport
+from pgctl.model.trials import FailedTrial, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError
@@ -21,13 +22,14 @@ class Server:
         self.instance = Instance(PostgresSection("/nonexistent"), "prod", "a", FakeClock(), {})
         self.runner = DatabaseTrials()
         self.busy = ()
+        self.broken = ()
 
     def try_database(self, instance, name, _session):
         self.visited.append(name)
         instance.clock.sleep(0.01)
         if name in self.busy:
             raise ServerError("too many clients")
-        return MemberReport(), ()
+        return MemberReport(), (FailedTrial(Trial.DATABASE, name, "no locale"),) * (name in self.broken)
 
     def round(self):
         self.visited = []
@@ -42,21 +44,40 @@ def server(monkeypatch):
     return server
 
 
-def test_all_are_tried_at_first_and_on_request_and_else_once_in_sixty_rounds(server):
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_new_databases_are_tried_ten_at_a_time_and_are_unknown_until_then(server, is_requested):
+    for left in range(290, -1, -10):
+        if is_requested:
+            server.runner.request_some()
+        assert (len(server.round()), len(server.runner.untried)) == (10, left)
+    server.instance.clock.sleep(3601)
+    assert (len(server.round()), len(server.runner.untried)) == (10, 290)
+
+
+def test_failing_databases_stay_within_the_budget_and_starve_no_others(server):
+    server.broken = NAMES[:100]
+    rounds = [server.round() for _ in range(60)]
+    assert max(map(len, rounds)) == 10 and not server.runner.untried
+
+
+def test_all_are_tried_on_request_and_else_once_in_fifty_rounds(server):
+    server.runner.request_all(0)
     assert server.round() == list(NAMES)
-    assert [name for _ in range(60) for name in server.round()] == list(NAMES)
+    assert [name for _ in range(50) for name in server.round()] == list(NAMES)
     server.runner.request_all(server.instance.clock.now() + 3600)
     assert len(server.runner.untried) == 300
     assert server.round() == list(NAMES) and not server.runner.untried
 
 
-def test_a_busy_server_is_left_alone_and_the_rest_is_untried_until_the_next_round(server):
+def test_a_busy_server_is_left_alone_and_the_rest_is_untried_until_the_next_rounds(server):
+    server.runner.request_all(0)
     server.round()
     server.busy = NAMES[50:]
     server.runner.request_all(server.instance.clock.now())
     assert (len(server.round()), len(server.runner.untried)) == (53, 250)
     server.busy = NAMES[50:53]
-    server.round()
+    for _ in range(26):
+        server.round()
     assert server.runner.untried == set(server.busy)
 
 

@@ -49,7 +49,7 @@ def status(
 
 
 def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
-    reading = survey.read(context, context.scope(cluster), trials=once, patience=0)
+    reading = survey.read(context, context.scope(cluster), trials=once, is_routine=True)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
 
@@ -65,7 +65,7 @@ def _judge_all(context: CommandContext, patterns: Sequence[str], *, once: bool) 
 
 
 def _plugin_line(context: CommandContext, cluster: str | None) -> tuple[Level, str]:
-    reading = survey.read(context, context.scope(cluster), patience=0)
+    reading = survey.read(context, context.scope(cluster), is_routine=True)
     verdict = judge.judge(reading)
     return verdict.level, verdict_view.nagios(verdict.level, verdict.headline, verdict_view.members(reading))
 
