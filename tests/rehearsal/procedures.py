@@ -257,6 +257,8 @@ def staging_copy(stage, section):
     for path, text in files.items():
         hosts.run(STAGING, f"cd /root && umask 077 && printf %s {shlex.quote(text)} >{path}")
     stage.play(section.commands)
+    if "this is a staging copy" not in (status := hosts.attempt(STAGING, "pgctl status")[1]):
+        raise Failed(f"the copy does not say that it is one:\n{status}")
     hosts.sql(STAGING, "CREATE TABLE made_in_staging ()")
     hosts.sql("db1", "CREATE TABLE made_in_prod ()")
     segment = hosts.sql("db1", "SELECT pg_walfile_name(pg_switch_wal())")
