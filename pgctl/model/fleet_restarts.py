@@ -6,7 +6,7 @@ cluster and try the same value on the next. So a failed cluster holds back all o
 
 from collections.abc import Iterable
 
-from pgctl.model import membership, restarts, states
+from pgctl.model import agent_advice, membership, restarts, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, PendingParameter, State
 from pgctl.model.values import json_values
@@ -36,17 +36,14 @@ def obstacle(cluster: Cluster) -> str | None:
 
 
 def failed_members(cluster: Cluster) -> list[Member]:
-    """Returns the members whose servers do not start with their settings, or may not.
+    """Returns the members whose servers do not start, or may not."""
+    return [member for member in cluster.members if restarts.has_failed(member) or _is_between_attempts(cluster, member)]
 
-    Patroni tries again and again. Between its attempts the only sign is a server that is down while others still wait
-    for a change.
-    """
-    is_changing = not cluster.settings.pause and any(member.pending_restart for member in cluster.members)
-    return [
-        member
-        for member in cluster.members
-        if restarts.has_failed(member) or (is_changing and member.state in _BETWEEN_ATTEMPTS)
-    ]
+
+def _is_between_attempts(cluster: Cluster, member: Member) -> bool:
+    """Returns whether Patroni may be trying again and again. Its key then shows the failure only for moments."""
+    is_down = member.state in _BETWEEN_ATTEMPTS and not cluster.settings.pause
+    return is_down and agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
 
 
 def held_by(cluster: Cluster, other: Cluster) -> str | None:

@@ -155,6 +155,10 @@ class FleetRestart:
         while True:
             rolling_restart.await_others(context, scope, deadline, restarted_by_others)
             cluster = context.read_until(scope, context.deadline(settings.ttl), lambda now: not self._switches(now))
+            if _in_transition(cluster):  # the end of a restart that this run has not seen begin
+                cluster = context.read_until(
+                    scope, context.deadline(2 * settings.loop_wait), lambda now: not _in_transition(now)
+                )
             self._note_failures(cluster)
             try:
                 return cluster, self._checked_members(cluster, patient=True)
@@ -216,8 +220,7 @@ class FleetRestart:
     def _why_down(self, cluster: Cluster, *, patient: bool) -> str | None:
         """Returns which members are down. A lost host keeps its key for a ttl, so the agents are asked too."""
         down = {name: f"{name} {why}" for name, why in forecast.unready(self._context, cluster.members, busy=False).items()}
-        stuck = (each for each in cluster.members if each.state in restarts.IN_TRANSITION)
-        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in stuck}
+        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in _in_transition(cluster)}
         down |= restart_risks.down_members(self._context, cluster, patient=patient and not down)
         return show_list([down[name] for name in sorted(down)]) if down else None
 
@@ -243,10 +246,15 @@ class FleetRestart:
         ]
 
     def _is_busy(self, cluster: Cluster) -> bool:
-        return bool(restarts.restarting(cluster)) or self._switches(cluster)
+        is_leader_busy = cluster.leader_member in _in_transition(cluster)
+        return is_leader_busy or bool(restarts.restarting(cluster)) or self._switches(cluster)
 
     def _switches(self, cluster: Cluster) -> bool:
         return bool(cluster.members) and request_conflicts.under_way(cluster, self._context.local_time()) is not None
+
+
+def _in_transition(cluster: Cluster) -> list[Member]:
+    return [each for each in cluster.members if each.state in restarts.IN_TRANSITION]
 
 
 def _progress(cluster: Cluster) -> set[tuple[str, bool, bool]]:

@@ -269,9 +269,12 @@ def test_an_unfit_cluster_is_skipped_and_named(pending, why):
     assert (result.exit_code, first.restarted) == (1, turns("app-2", "shop"))
 
 
-@pytest.mark.parametrize("afterwards", [{"state": "start failed"}, {"state": "starting"}, {"pgctl": FALLEN_BACK}])
+@pytest.mark.parametrize(
+    "afterwards", [{"state": "start failed"}, {"state": "starting", "version": "3.3.0"}, {"pgctl": FALLEN_BACK}]
+)
 def test_a_failed_start_stops_the_run_and_no_later_run_tries_that_value(pending, afterwards):
     first, _, shop = pending
+    first.put("config", {"loop_wait": 1})
     shop.pend(BUFFERS)
     first.agent("b").answers["POST", "/restart"] = lambda _: first.member("b", **afterwards) or (503, "restart failed")
     result = first.run(*CRON, "-f", "json")
@@ -297,6 +300,13 @@ def test_a_server_that_fails_for_another_reason_holds_up_no_other_cluster(fleet)
     assert "b does not start" in first.run(*CRON).stderr and first.restarted == turns("shop")
 
 
+def test_a_stopped_server_of_pgctl_is_no_failed_start(pending):
+    first = pending[0]
+    first.put("events", {})
+    first.member("b", state="stopped")
+    assert "app-1 is skipped: b is stopped" in first.run(*CRON).stderr and first.restarted == turns("app-2", "shop")
+
+
 def test_a_standby_that_does_not_stream_again_stops_the_run(pending, monkeypatch):
     first = pending[0]
     monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
@@ -307,10 +317,11 @@ def test_a_standby_that_does_not_stream_again_stops_the_run(pending, monkeypatch
     assert "b does not stream" in result.stderr and "Not restarted: app-2, shop." in result.stderr
 
 
+@pytest.mark.parametrize("state", ["restarting", "starting"])
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_a_run_waits_for_the_last_restart_of_another_one(fleet, while_waiting, has_failed):
+def test_a_run_waits_for_the_last_restart_of_another_one(fleet, while_waiting, has_failed, state):
     first, second, _ = fleet
-    first.member("a", state="restarting")
+    first.member("a", state=state)
     second.pend(HUGE)
     while_waiting(lambda: (first.restarted.append("other"), first.member("a", pgctl=FALLEN_BACK if has_failed else {})))
     result = first.run(*CRON)

@@ -1,0 +1,59 @@
+"""The commands for every cluster at once, on real clusters of pgctl and of Patroni."""
+
+import json
+
+import pytest
+
+from tests.docs import fleet_page
+from tests.e2e import cluster as clusters
+from tests.e2e import fleet as fleets
+from tests.e2e import patroni_peer
+from tests.e2e.patroni_peer import PATRONI, PGCTL
+
+pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.timeout(600)]
+CRON = ("restart", "--pending", "--all", "--force")
+
+
+def require(kind):
+    if why := clusters.why_not("etcd3") or (kind == PATRONI and patroni_peer.why_not()):
+        pytest.skip(why)
+
+
+def start_times(cluster):
+    return [cluster.query(name, "SELECT pg_postmaster_start_time()") for name in cluster.names]
+
+
+@pytest.mark.parametrize("kind", [PGCTL, pytest.param(PATRONI, marks=pytest.mark.slow)])
+def test_cron_applies_a_good_value_everywhere_and_tries_a_bad_one_once(tmp_path, kind):
+    require(kind)
+    with fleets.running(tmp_path, {"first": kind, "second": kind}) as fleet:
+        first, second = fleet.values()
+        for cluster in (first, second):
+            fleets.change(cluster, "shared_buffers=24MB")
+        with first.begin(*CRON) as one, second.begin(*CRON) as other:
+            outputs = [run.communicate(timeout=300) for run in (one, other)]
+        assert (one.returncode, other.returncode) == (0, 0), outputs
+        assert {each.query(name, "SHOW shared_buffers")[0][0] for each in (first, second) for name in each.names} == {"24MB"}
+
+        for cluster in (first, second):
+            fleets.change(cluster, "huge_pages=on", "shared_memory_type=sysv")  # no host supports that
+        before = start_times(second)
+        stopped = first.pgctl(*CRON, timeout=300)
+        assert stopped.returncode == 1 and "Not restarted: second." in stopped.stderr, stopped.stderr
+        again = first.pgctl(*CRON, timeout=300)
+        assert again.returncode == 1 and "second is skipped: pg2 of first" in again.stderr, again.stderr
+        assert start_times(second) == before
+
+        def levels():
+            return [each["level"] for each in json.loads(first.pgctl("status", "--all", "-f", "json").stdout)]
+
+        first.wait("only the first cluster is degraded", lambda: levels() == ["degraded", "healthy"])
+
+
+@pytest.mark.slow
+def test_the_page_of_the_guide_plays(tmp_path):
+    require(PATRONI)
+    page = fleet_page.played(tmp_path)
+    assert "error:" not in page
+    for words in ("Ready for a failover: 2.", "billing is skipped", "Clusters restarted: 2."):
+        assert words in page and words in fleet_page.PAGE.read_text()
