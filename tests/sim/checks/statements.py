@@ -76,14 +76,14 @@ STATES: dict[str, Condition] = {
     "read-only": lambda member: member.phase is Phase.STANDBY,
 }
 """Any other state says that the server is out of service."""
-START_AGENT = r"start pgctl-agent`? on the host of (\w+)"
+START_AGENT = r"start (?:pgctl-agent|patroni|patroni or pgctl-agent, whichever is enabled,)`? on the host of (\w+)"
 SENTENCES: dict[str, Condition] = {
     r"(\w+) does not stream": lambda member: not member.streams,
     r"(\w+) is [\d.]+ \w?B behind": lambda member: member.is_behind,
     r"(\w+) (?:is stopped|is stopping|is starting|has crashed|failed to start|is being cloned)": _is_out_of_service,
     r"(?<!agent of )(?<!etcd on )(?<!members, )\b(\w+) is unreachable(?! from| \()": _may_seem_lost,
     r"(\w+) cannot (?:reach|read) the DCS": _is_hard_to_reach,
-    r"start pgctl-agent`? on the host of (\w+)\b(?![ \w]* if it is stopped)": lambda member: not member.agent_answers,
+    START_AGENT + r"\b(?![ \w]* if it is stopped)": lambda member: not member.agent_answers,
     START_AGENT: _may_seem_lost,
     r"(\w+) accepts? writes": lambda member: member.phase is Phase.PRIMARY,
     r"(\w+) and \w+ accept writes at once": lambda member: member.phase is Phase.PRIMARY,
