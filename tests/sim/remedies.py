@@ -128,7 +128,7 @@ def draw(remedy: str, seed: int) -> Trial:
         members=rng.choice((NAMES, NAMES, NAMES[:2])),
         rewinds=rng.random() < 0.75,
         first=NAMES[0],
-        probes=remedy == "fast_failover",
+        probes=remedy in ("fast_failover", "prewarming"),  # without them, chance decides when a lost standby is noticed
         after=12 * SETUP_TTL if remedy == "preferred_leader" else 10.0,
     )
 
