@@ -3,14 +3,11 @@
 import gc
 import sys
 
-from pgctl.agent.system import lean_imports
-
 
 def main() -> int:
     """Runs the program, and returns its exit code."""
     gc.disable()  # collecting garbage during the imports would take a fifth of the start
-    with lean_imports.stripping():
-        from pgctl.agent import program
+    from pgctl.agent import program
 
     gc.freeze()  # what the imports have made stays, so no later collection needs to visit it
     gc.enable()

@@ -139,7 +139,6 @@ RESTRICTED = (
             "dcs/factory.py",
             "cli/command_table.py",
             "features.py",
-            "agent/system/lean_imports.py",
             "primitives/offload.py",
             "agent/system/late_modules.py",
         ),
