@@ -197,7 +197,9 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         if name in reading.by_name and reading.by_name[name].answered:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
-        return f"{agent_advice.find_cause(cluster, name, reading.answers)}{'' if name == cluster.leader_name else lost}"
+        patroni_leads = agent_advice.program(cluster, reading.last_leader, reading.answers) == agent_advice.PATRONI
+        can_be_forgotten = name != cluster.leader_name and not patroni_leads
+        return f"{agent_advice.find_cause(cluster, name, reading.answers)}{lost if can_be_forgotten else ''}"
     if (problem := _with_own_fix(cluster, reading, member)) is not None:
         return problem.hint
     is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name

@@ -81,6 +81,7 @@ def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCl
     prod.agent("b").answers["GET", "/patroni"] = (404, "")
     rows = found(prod)
     assert rows["standby b"]["remedy"].startswith("run `systemctl start patroni` on the") and "agent b" not in rows
+    assert "forget" not in rows["standby b"]["remedy"], "a leader that runs Patroni would refuse that"
 
 
 def test_without_a_leader(prod: FakeCluster) -> None:
