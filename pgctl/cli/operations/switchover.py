@@ -14,14 +14,15 @@ from pgctl.cli import target
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import monitor
+from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
-from pgctl.model import api_answers, election, event_text, failover_checks, holdups, membership
+from pgctl.model import api_answers, election, failover_checks, holdups, membership
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import LEADER_CHANGES, Event
+from pgctl.model.events import LEADER_CHANGES
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import AccessProblem, PeerStatus
@@ -31,72 +32,6 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall, PendingCall
 from pgctl.rest.operation import Operation
-
-
-def is_requested(before: Cluster, now: Cluster) -> bool:
-    """Whether the leader of `before` is still the leader, or there is no leader."""
-    return now.leader_name in (None, before.leader_name)
-
-
-def is_promoted(before: Cluster, now: Cluster) -> bool:
-    """Whether another member holds the lease and has been promoted."""
-    return not is_requested(before, now) and membership.is_leading(now.leader_member)
-
-
-def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
-    """Returns a sentence for each phase that has been reached, in the order in which they happen.
-
-    A member's key lags behind the leader lock. So a phase counts as reached once a later one is, and what only the
-    members' events report is told afterwards, in the past tense.
-    """
-    phases = _former_leader_phases(before, now)
-    leader = now.leader_member
-    if not is_requested(before, now):
-        phases.append(f"{now.leader_name} has acquired the leader lock.")
-    if leader is not None and is_promoted(before, now):
-        role = "primary" if leader.role == Role.PRIMARY else "standby leader"
-        timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
-        phases.append(f"{leader.name} is the {role} now{timeline}.")
-        phases += [f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]]
-    given_up = now.leader_name == before.leader_name and now.failover_request is None
-    if given_up or waiting_for(before, now) is None:
-        earlier = {(event.at, event.member) for event in _events(before)}
-        news = (event for event in _events(now) if (event.at, event.member) not in earlier)
-        phases += dict.fromkeys(sentence for event in news for sentence in event_text.side_effects(event))
-    return tuple(phases)
-
-
-def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
-    """Returns how far the former leader has come. An agent releases the lock only after its primary has stopped."""
-    name = before.leader_name
-    if name is None:
-        return []
-    former = now.member(name)
-    stopped = f"The primary on {name} has stopped."
-    if now.leader_name == name:
-        state = former.state if former is not None else None
-        if state == State.STOPPING:
-            return [f"The primary on {name} is stopping."]
-        return [stopped] if state == State.STOPPED else []
-    if former is None:
-        return [f"{name} no longer holds the leader lock."]
-    was_primary = before.leader_member is not None and before.leader_member.role == Role.PRIMARY
-    return [*([stopped] if was_primary else []), f"{name} has released the leader lock."]
-
-
-def waiting_for(before: Cluster, now: Cluster) -> str | None:
-    """Returns what has not happened yet, or None when the switchover is complete."""
-    if is_requested(before, now):
-        return "another leader"
-    if not is_promoted(before, now):
-        return f"the promotion of {now.leader_name}"
-    return ", ".join(monitor.standbys(before, now)[1]) or None
-
-
-def _events(cluster: Cluster) -> tuple[Event, ...]:
-    """Returns all known events. A member's key has an event before the event history does."""
-    return (*cluster.journal.events, *(event for member in cluster.members for event in member.recent_events))
-
 
 _WAITS = {
     **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
@@ -306,7 +241,7 @@ def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> boo
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
     stored = now.failover_request
     if stored is None or now.revision("failover") == before.revision("failover"):
-        return not is_requested(before, now) and request.candidate in (None, now.leader_name)
+        return not phases.is_requested(before, now) and request.candidate in (None, now.leader_name)
     is_same_kind = (stored.leader, stored.scheduled_at) == (request.leader, request.scheduled_at)
     return is_same_kind and request.candidate in (None, stored.candidate)
 
@@ -337,7 +272,7 @@ def _follow(
 ) -> SwitchoverResult:
     """Follows the request to its end. A member that was `silent` before is awaited only as long as it has a key."""
     following = ClusterMonitor(
-        context, cluster, sent.sent_at, partial(describe_phases, cluster), partial(waiting_for, cluster)
+        context, cluster, sent.sent_at, partial(phases.describe_phases, cluster), partial(phases.waiting_for, cluster)
     )
     settings = cluster.settings
     patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
@@ -347,8 +282,8 @@ def _follow(
     while True:
         answer = sent.wait_for_result(Seconds(0.001))
         now = following.read()
-        missing, requested = waiting_for(cluster, now), is_requested(cluster, now)
-        promoted = is_promoted(cluster, now)
+        missing, requested = phases.waiting_for(cluster, now), phases.is_requested(cluster, now)
+        promoted = phases.is_promoted(cluster, now)
         request_seen = request_seen or now.failover_request is not None
         if promoted and seconds is None:
             seconds = context.clock.now() - sent.sent_at
@@ -400,7 +335,7 @@ def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -
 
 def _recorded_end(before: Cluster, now: Cluster) -> str | None:
     """Returns why the request has ended, if a new event says that."""
-    for event in (each for each in _events(now) if each not in _events(before)):
+    for event in (each for each in phases.known_events(now) if each not in phases.known_events(before)):
         if event.what == "unfulfilled":
             return event.why
         if event.what == "cancelled" and event.request in LEADER_CHANGES:
@@ -410,7 +345,11 @@ def _recorded_end(before: Cluster, now: Cluster) -> str | None:
 
 def _failed_promotions(before: Cluster, now: Cluster) -> str:
     """Returns why members could not be promoted meanwhile, to end a sentence."""
-    new = (each for each in _events(now) if each.what in LEADER_CHANGES and each.failed and each not in _events(before))
+    new = (
+        each
+        for each in phases.known_events(now)
+        if each.what in LEADER_CHANGES and each.failed and each not in phases.known_events(before)
+    )
     failures = {each.member: Failure.parse(each.failed) for each in new}
     return "".join(f"; {name} says: {failure}" for name, failure in failures.items())
 

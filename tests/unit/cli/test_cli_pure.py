@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.cli import options, target
 from pgctl.cli.commands.control import reinit
-from pgctl.cli.operations import switchover
+from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -232,14 +232,14 @@ def test_standings_of_a_switchover() -> None:
         (cluster("b", primary("b", 4), standby("a"), standby("c", 4)), "a"),
         (cluster("b", primary("b", 4), standby("a", 4), standby("c", 4)), None),
     ]
-    assert [switchover.waiting_for(before, step) for step, _ in steps] == [wanted for _, wanted in steps]
-    assert [switchover.is_promoted(before, step) for step, _ in steps] == [False, False, False, True, True, True]
-    assert switchover.describe_phases(before, steps[5][0])[-1] == "c streams from b."
+    assert [phases.waiting_for(before, step) for step, _ in steps] == [wanted for _, wanted in steps]
+    assert [phases.is_promoted(before, step) for step, _ in steps] == [False, False, False, True, True, True]
+    assert phases.describe_phases(before, steps[5][0])[-1] == "c streams from b."
 
 
 def test_a_standby_that_did_not_stream_before_is_not_waited_for() -> None:
     before = cluster("a", primary("a"), standby("b"), standby("c", replication=None))
-    assert switchover.waiting_for(before, cluster("b", primary("b", 4), standby("a", 4))) is None
+    assert phases.waiting_for(before, cluster("b", primary("b", 4), standby("a", 4))) is None
 
 
 def test_the_phases_of_a_switchover_appear_in_their_order_although_member_keys_lag() -> None:
@@ -255,7 +255,7 @@ def test_the_phases_of_a_switchover_appear_in_their_order_although_member_keys_l
         cluster("b", standby("a", state="stopped", replication=None)._replace(**reports), standby("b")),
         cluster("b", standby("a", 4)._replace(**reports), primary("b", 4)),
     ]
-    assert list(dict.fromkeys(phase for now in readings for phase in switchover.describe_phases(before, now))) == [
+    assert list(dict.fromkeys(phase for now in readings for phase in phases.describe_phases(before, now))) == [
         "The primary on a is stopping.",
         "The primary on a has stopped.",
         "a has released the leader lock.",

@@ -1,0 +1,72 @@
+"""Tells from two readings of the DCS how far a switchover or failover has come. Pure."""
+
+from pgctl.cli.operations import monitor
+from pgctl.model import event_text, membership
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.model.member import Role, State
+
+
+def is_requested(before: Cluster, now: Cluster) -> bool:
+    """Whether the leader of `before` is still the leader, or there is no leader."""
+    return now.leader_name in (None, before.leader_name)
+
+
+def is_promoted(before: Cluster, now: Cluster) -> bool:
+    """Whether another member holds the lease and has been promoted."""
+    return not is_requested(before, now) and membership.is_leading(now.leader_member)
+
+
+def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
+    """Returns a sentence for each phase that has been reached, in the order in which they happen.
+
+    A member's key lags behind the leader lock. So a phase counts as reached once a later one is, and what only the
+    members' events report is told afterwards, in the past tense.
+    """
+    phases = _former_leader_phases(before, now)
+    leader = now.leader_member
+    if not is_requested(before, now):
+        phases.append(f"{now.leader_name} has acquired the leader lock.")
+    if leader is not None and is_promoted(before, now):
+        role = "primary" if leader.role == Role.PRIMARY else "standby leader"
+        timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
+        phases.append(f"{leader.name} is the {role} now{timeline}.")
+        phases += [f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]]
+    given_up = now.leader_name == before.leader_name and now.failover_request is None
+    if given_up or waiting_for(before, now) is None:
+        earlier = {(event.at, event.member) for event in known_events(before)}
+        news = (event for event in known_events(now) if (event.at, event.member) not in earlier)
+        phases += dict.fromkeys(sentence for event in news for sentence in event_text.side_effects(event))
+    return tuple(phases)
+
+
+def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
+    """Returns how far the former leader has come. An agent releases the lock only after its primary has stopped."""
+    name = before.leader_name
+    if name is None:
+        return []
+    former = now.member(name)
+    stopped = f"The primary on {name} has stopped."
+    if now.leader_name == name:
+        state = former.state if former is not None else None
+        if state == State.STOPPING:
+            return [f"The primary on {name} is stopping."]
+        return [stopped] if state == State.STOPPED else []
+    if former is None:
+        return [f"{name} no longer holds the leader lock."]
+    was_primary = before.leader_member is not None and before.leader_member.role == Role.PRIMARY
+    return [*([stopped] if was_primary else []), f"{name} has released the leader lock."]
+
+
+def waiting_for(before: Cluster, now: Cluster) -> str | None:
+    """Returns what has not happened yet, or None when the switchover is complete."""
+    if is_requested(before, now):
+        return "another leader"
+    if not is_promoted(before, now):
+        return f"the promotion of {now.leader_name}"
+    return ", ".join(monitor.standbys(before, now)[1]) or None
+
+
+def known_events(cluster: Cluster) -> tuple[Event, ...]:
+    """Returns all known events. A member's key has an event before the event history does."""
+    return (*cluster.journal.events, *(event for member in cluster.members for event in member.recent_events))
