@@ -9,8 +9,12 @@ import yaml
 
 from pgctl.cli.demo import plan as plans
 from tests.e2e.cluster import STEADY
+from tests.e2e.editing import edit
 from tests.e2e.patroni_peer import MixedCluster
 from tests.e2e.served import Outside, outside
+
+FIRST_HOST = "127.0.0.2"
+"""The first members of all clusters share this address."""
 
 
 class _Named(MixedCluster):
@@ -20,6 +24,13 @@ class _Named(MixedCluster):
         store.take(self)
         for name in self.names:
             self._write_file(name)
+
+    def _write_file(self, name: str) -> None:
+        super()._write_file(name)
+        if name == self.names[0]:
+            port = self.plan.node(name).port
+            addresses = {"listen": f"127.0.0.1,{FIRST_HOST}:{port}", "connect_address": f"{FIRST_HOST}:{port}"}
+            edit(self.plan, name, lambda document: document["postgresql"].update(addresses))
 
 
 @contextmanager

@@ -50,6 +50,20 @@ def test_cron_applies_a_good_value_everywhere_and_tries_a_bad_one_once(tmp_path,
         first.wait("only the first cluster is degraded", lambda: levels() == ["degraded", "healthy"])
 
 
+def test_a_host_is_drained_in_every_cluster(tmp_path):
+    require(PGCTL)
+    with fleets.running(tmp_path, {"first": PGCTL, "second": PGCTL}) as fleet:
+        first = fleet["first"]
+        for scope in fleet:
+            first.wait("its leader may go down", lambda scope=scope: first.pgctl("may-reboot", scope, "pg1").returncode == 0)
+        drained = first.pgctl("drain", "--host", fleets.FIRST_HOST, timeout=300)
+        assert drained.returncode == 0, drained.stderr
+        assert [(each.leader(), list(each.read().drains)) for each in fleet.values()] == 2 * [("pg2", ["pg1"])]
+        undrained = first.pgctl("undrain", "--host", fleets.FIRST_HOST, timeout=300)
+        assert undrained.returncode == 0, undrained.stderr
+        assert not any(each.read().drains for each in fleet.values())
+
+
 @pytest.mark.slow
 def test_the_page_of_the_guide_plays(tmp_path):
     require(PATRONI)
