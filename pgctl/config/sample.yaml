@@ -194,6 +194,7 @@ bootstrap:
     # pooler_refusal: on  # let the pooler of `pgctl setup` refuse connections while it has no primary
     # read_port_lag_check: on  # let the proxies' read port leave out standbys that are delayed or far behind
     # read_port_affinity: on  # let the proxies' read port lead all sessions from one address to one standby
+    # staging_copy: false  # have `pgctl status` say that the cluster is a copy; `pgctl setup --copy` sets it
     # notify: null  # where alerts go, either to the webhook `url` or to the program `command`; `heartbeat` is a URL that is requested every minute
   initdb:
     - encoding: UTF8

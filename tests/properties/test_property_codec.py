@@ -18,7 +18,16 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.identity import ClusterId
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy, Stage
+from pgctl.model.member import (
+    BackendCrashes,
+    FailedStart,
+    Member,
+    MemberName,
+    PendingParameter,
+    ScheduledRestart,
+    SettingsCopy,
+    Stage,
+)
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import merge
@@ -205,6 +214,7 @@ MEMBERS = st.builds(
     delayed_by=st.floats(0, 2**31),
     replay_hangs=st.booleans(),
     unready_slots=SENTENCES,
+    backend_crashes=st.just(BackendCrashes()) | st.builds(BackendCrashes, st.integers(1, 9999), st.floats(0, 4e9)),
     upgrade=st.none() | st.builds(UpgradeProgress, TEXTS, *[st.integers(0, 2**53)] * 5),
     tags=TAGS,
     pending_restart=st.booleans(),
