@@ -292,6 +292,7 @@ class Driver:
             case ExtendLease():
                 return leadership.extend_without_store(services, request, self.settings)
             case Resign():
+                self._prepare_release()
                 services.lease.give_up()
             case EndPromise(promise):
                 return leadership.end_promise(services, promise)

@@ -1,4 +1,4 @@
-"""Every view is in exactly one of sixteen situations, and the situation picks the table that is tried after the guards.
+"""Every view is in exactly one of seventeen situations, and the situation picks the table that is tried after the guards.
 
 A rule's id begins with the name of its situation, as in `lame.90`. Logs, metrics and the event history contain those ids,
 so the names cannot change. Four of them need an explanation:
@@ -22,6 +22,7 @@ from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
+from pgctl.model.failsafe import HandoverReport
 from pgctl.model.server import Phase
 
 
@@ -38,6 +39,7 @@ class Situation(StrEnum):
 
     JOB = "job", "a job owns the server, such as a start, a promotion or a clone"
     RESTORED = "restored", "the data is at a recovery target, or point-in-time recovery is requested"
+    RESIGNING = "resigning", "the DCS cannot be read, and the leader has stopped its server to hand over"
     CUT = "cut", "the DCS cannot be read"
     PAUSED = "paused", "the cluster is paused, and this member holds the leader lock"
     RESTING = "resting", "the cluster is paused, and this member does not hold the leader lock"
@@ -63,7 +65,8 @@ def situation(view: View) -> Situation:
     if cluster_facts.detached(view):
         return Situation.RESTORED
     if cluster is None:
-        return Situation.CUT
+        is_stopped_for_candidate = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
+        return Situation.RESIGNING if is_stopped_for_candidate and view.lease.left(view.now) > 0 else Situation.CUT
     is_leader = cluster.leader_name == view.me
     if cluster_facts.paused(view):
         return Situation.PAUSED if is_leader else Situation.RESTING

@@ -120,11 +120,11 @@ def end_promise(view: ReadView) -> Plan:
 
 def close_request(view: ReadView) -> Plan:
     why = failsafe_handover.refusal(view) or ""
-    return reconcile.add(reconcile.following(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
+    return reconcile.add(reconcile.quiet(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
 
 
 def request_switchover(view: ReadView) -> Plan:
     request = failsafe_handover.request_to_write(view)
     assert request is not None
     written = RequestSwitchover(request, view.cluster.revision("failover"))
-    return reconcile.add(reconcile.following(view), written, reason=f"to {request.candidate}", wake_in=0.0)
+    return reconcile.add(reconcile.quiet(view), written, reason=f"to {request.candidate}", wake_in=0.0)

@@ -1,6 +1,6 @@
 """These facts are about a switchover or failover from a leader in failsafe mode (`failover.failsafe_handover`)."""
 
-from pgctl.ha.failover import failsafe_handover
+from pgctl.ha.failover import failsafe_handover, switchover
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.failsafe import HandoverReport
@@ -22,9 +22,9 @@ def ready_to_resign(view: View) -> bool:
     return failsafe_handover.may_resign(view)
 
 
-@fact("the server is stopped for a candidate that may still report all WAL", "the server is not kept down for a candidate")
+@fact("the candidate has time left to report all WAL", "the candidate's time to report all WAL is over")
 def last_wal_awaited(view: View) -> bool:
-    return failsafe_handover.awaits_candidate(view)
+    return not switchover.time_over(view)
 
 
 @fact("the leader that has this member's promise has resigned", "no leader has released this member from its promise")

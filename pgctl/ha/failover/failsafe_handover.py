@@ -17,7 +17,7 @@ done. That write is conditional, and no server commits again before its member h
 from pgctl.ha import vacancy
 from pgctl.ha.failover import candidates, failsafe, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover.request import DueRequest, Handover
+from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import election, sites
@@ -79,12 +79,6 @@ def may_resign(view: View) -> bool:
     return has_all_wal or (offer.accepts_losses and switchover.time_over(view))
 
 
-def awaits_candidate(view: View) -> bool:
-    """Returns whether the server is stopped for a candidate that has time left to report all WAL."""
-    is_stopped_for_it = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
-    return is_stopped_for_it and view.since(view.recall(Handover).offered) < switchover.ANSWER_WITHIN
-
-
 # --- the standbys -----------------------------------------------------------------------------------------------------
 
 
@@ -139,7 +133,8 @@ def promise_is_void(view: ReadView) -> bool:
     if report is None or not report.resigned or view.promise is None or view.promise.released:
         return False
     request = view.cluster.failover_request
-    return request is None or request.candidate == view.me or not _leader_report(view).resigned
+    is_for_another = request is not None and request.candidate != view.me and _leader_report(view).resigned
+    return view.cluster.leader is None and view.now < view.promise.until and not is_for_another
 
 
 def sync_with_candidate(view: ReadView) -> SyncState | None:

@@ -35,6 +35,12 @@ CUT = (
         [cluster.paused, jobs.member_request_impossible],
         pause.refuse_request,
     ),
+    local_rule(
+        "cut.09",
+        "the candidate no longer offers to take over: cancel the preparation of the handover",
+        [server.members_agree, failsafe_handover.offer_withdrawn],
+        lead.interrupt,
+    ),
     # Before the rows that start a server: in a pause none is started unless an operator asks.
     local_rule(
         "cut.10",
@@ -56,22 +62,10 @@ CUT = (
         failsafe.stay_primary,
     ),
     local_rule(
-        "cut.13",
-        "the server was stopped to hand over, and the candidate is ready: resign as the leader",
-        [failsafe_handover.ready_to_resign],
-        failsafe.resign,
-    ),
-    local_rule(
         "cut.14",
         "failsafe mode allows this member to stay the leader, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
         failsafe.stay_primary_and_wait,
-    ),
-    local_rule(
-        "cut.15",
-        "the server was stopped to hand over: wait until the candidate has all WAL",
-        [server.members_agree, failsafe_handover.last_wal_awaited],
-        failsafe.await_last_wal,
     ),
     local_rule(
         "cut.16",

@@ -12,7 +12,7 @@ from pgctl.ha.actions import lead, reconcile, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
-from pgctl.ha.rules import serving
+from pgctl.ha.rules import resigning, serving
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
@@ -211,4 +211,5 @@ GUARDS = (
         [primary_without_leader],
         lead.acquire_lock,
     ),
+    *resigning.GUARDS,
 )

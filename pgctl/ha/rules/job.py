@@ -12,7 +12,7 @@ then it is held back (`job.45`), and `pgctl status` says what it waits for.
 """
 
 from pgctl.ha.actions import failsafe, lead, switchover
-from pgctl.ha.facts import creation, failsafe_handover, jobs, leadership, server
+from pgctl.ha.facts import creation, jobs, leadership, server
 from pgctl.ha.types.rule import local_rule, rule
 
 JOB = (
@@ -82,12 +82,6 @@ JOB = (
         "the switchover that is being prepared was withdrawn, or replaced by a failover: cancel its preparation",
         [leadership.preparation_outdated],
         switchover.cancel_preparation,
-    ),
-    local_rule(
-        "job.38",
-        "the candidate no longer offers to take over from this leader in failsafe mode: cancel the preparation",
-        [server.members_agree, failsafe_handover.offer_withdrawn],
-        lead.interrupt,
     ),
     # This row and the next keep a feature's rule in `lead` or `follow` from starting its job a second time.
     rule(

@@ -6,28 +6,10 @@ loss of what it lacks. If the server here is still a primary, the guards decide.
 """
 
 from pgctl.ha.actions import failsafe, lead
-from pgctl.ha.facts import failsafe_handover, leadership, server
+from pgctl.ha.facts import leadership, server
 from pgctl.ha.types.rule import rule
 
 RACE = (
-    rule(
-        "race.22",
-        "the leader in failsafe mode has resigned: end the promise to it",
-        [failsafe_handover.promise_void],
-        failsafe.end_promise,
-    ),
-    rule(
-        "race.23",
-        "the leader in failsafe mode cannot hand over as requested: close the request, and say why",
-        [failsafe_handover.handover_impossible],
-        failsafe.close_request,
-    ),
-    rule(
-        "race.24",
-        "an operator or Consul's clients need another leader than the one in failsafe mode: name the candidate",
-        [failsafe_handover.candidate_wanted],
-        failsafe.request_switchover,
-    ),
     # Before the requests: not even a manual failover may promote while the former leader can accept writes.
     rule(
         "race.25",

@@ -18,6 +18,7 @@ from pgctl.ha.rules.lead import LEAD
 from pgctl.ha.rules.other_version import UPGRADE
 from pgctl.ha.rules.paused import PAUSED
 from pgctl.ha.rules.race import RACE
+from pgctl.ha.rules.resigning import RESIGNING
 from pgctl.ha.rules.resting import RESTING
 from pgctl.ha.rules.restored import RESTORED
 from pgctl.ha.rules.standby_lead import STANDBY_LEAD
@@ -102,7 +103,7 @@ def _situation_of(row: Rule) -> Situation:
 
 
 _IN_ORDER = (
-    JOB, RESTORED, CUT, PAUSED, RESTING, UPGRADE, ALIEN, BACKUP, EMPTY,
+    JOB, RESTORED, RESIGNING, CUT, PAUSED, RESTING, UPGRADE, ALIEN, BACKUP, EMPTY,
     LAME, DOWN, UNRECORDED, RACE, LEAD, STANDBY_LEAD, FOLLOW,
 )  # fmt: skip
 CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER}, OBSERVERS)
