@@ -12,7 +12,10 @@ from tests.contract import kubernetes_proxy, proxy
 from tests.contract.launchers import LAUNCHERS, Server
 
 _HTTP_REQUEST = r"(?s)([A-Z]+ /\S*) HTTP/1\.1\r\n.*?\r\n\r\n(.*?)(?=[A-Z]+ /\S* HTTP/1\.1\r\n|\Z)"
-_HTTP_READ = r'GET |POST /v3\w*/(kv/range |watch |cluster/member/list |maintenance/alarm \{"action":"GET"\})'
+_HTTP_READ = (
+    r"GET |POST /v1/internal/acl/authorize "
+    r'|POST /v3\w*/(kv/range |watch |cluster/member/list |maintenance/alarm \{"action":"GET"\})'
+)
 _ZOOKEEPER_READS = {3, 4, 8, 9, 11, 12, -11}
 """exists, getData, getChildren, sync, ping, getChildren2 and closeSession."""
 _EMPTY_TRANSACTION = (14, 17)

@@ -34,6 +34,7 @@ T = TypeVar("T")
 
 _ANSWER_MARGIN = Seconds(2.0)
 """Time for a blocking query's answer, beyond its wait and the sixteenth that Consul may add."""
+_AUTHORIZE = "/v1/internal/acl/authorize"
 
 
 class ConsulClient:
@@ -96,14 +97,11 @@ class ConsulClient:
         """Returns the session's id. If the answer is lost, the session expires without keys."""
         return str(self._put("/v1/session/create", body, end, base.CB.json(is_id=True)))
 
-    def try_session(self, node: str, *, end: Instant) -> str:
-        """Returns why Consul refuses a session with a check that does not exist. It looks at the token and node first."""
-        return self._try("/v1/session/create", {"node": node, "checks": ["pgctl-no-such-check"]}, end)
-
-    def may_register_node(self, name: str, *, end: Instant) -> bool:
-        """Whether the token may do that. The trial changes nothing, because it expects an index that no node has."""
-        node = {"Node": name, "Address": "127.0.0.1", "ModifyIndex": 2**52}
-        return not messages.is_denial(self._try("/v1/txn", [{"Node": {"Verb": "cas", "Node": node}}], end))
+    def may_write(self, resource: str, name: str, *, end: Instant) -> bool | None:
+        """Asks whether the token has that right, as Consul's own web page does. Returns None if Consul does not say."""
+        question = json.dumps([{"Resource": resource, "Segment": name, "Access": "write"}])
+        text = self._ask(lambda agent: agent.post(lambda answer: answer.body, _AUTHORIZE, data=question), end)
+        return next((row.get("Allow") is True for row in json_values.rows(json_values.load(str(text)))), None)
 
     def read_holder(self, key: str, *, end: Instant) -> Mapping[str, object]:
         """Returns the session that holds the key. It is empty if there is none, or if the token may not read it."""
@@ -148,10 +146,6 @@ class ConsulClient:
 
     def _put(self, path: str, body: Mapping[str, object], end: Instant, callback: Any = base.CB.bool()) -> Any:
         return self._ask(lambda agent: agent.put(callback, path, data=json.dumps(body)), end)
-
-    def _try(self, path: str, body: object, end: Instant) -> str:
-        """Sends a request that is bound to fail, and returns the text of the answer."""
-        return str(self._ask(lambda agent: agent.put(lambda answer: answer.body, path, data=json.dumps(body)), end))
 
     def _ask(
         self, ask: "Callable[[_Agent], Any]", end: Instant, *, repeatable: bool = True, http: Http | None = None
@@ -218,4 +212,6 @@ class _Agent:
         index = response.headers.get("x-consul-index")
         return callback(base.Response(self.status, {"X-Consul-Index": index} if index else {}, self.text))
 
-    get, put = partialmethod(_send, "GET"), partialmethod(_send, "PUT")
+    get = partialmethod(_send, "GET")
+    put = partialmethod(_send, "PUT")
+    post = partialmethod(_send, "POST")

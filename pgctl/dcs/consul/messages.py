@@ -24,8 +24,7 @@ Listing = tuple[object, object]
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _FORWARDED = re.compile(r"^(?:rpc error making call: )+")
 """Each agent that forwards a request, such as a client agent to a server, puts this before the server's error."""
-_MISSING_NODE = "missing node registration"
-_DENIED = ("permission denied", _MISSING_NODE)
+_DENIED = ("permission denied", "missing node registration")
 _REFUSED = (*_DENIED, "acl not found", "unknown token", "rpc rate limit exceeded")
 _NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
 """Errors that Consul returns before it proposes anything to its log. After any other status 500 it may have."""
@@ -135,11 +134,6 @@ def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
 def is_denial(text: str) -> bool:
     """Whether a session was refused because of its node."""
     return any(words in text.lower() for words in _DENIED)
-
-
-def is_missing_node(text: str) -> bool:
-    """Whether a session was allowed, but the catalog does not have its node."""
-    return _MISSING_NODE in text.lower()
 
 
 def read_ttl_bounds(text: str) -> TtlBounds | None:

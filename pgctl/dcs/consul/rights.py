@@ -1,6 +1,5 @@
 """Finds out whether agents get the free sessions on which a timely failover depends: see `store`. Changes nothing."""
 
-from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import NODE
 from pgctl.model.values.failover_delay import FailoverDelay
@@ -9,7 +8,7 @@ from pgctl.primitives.units import Instant
 _RULES = f'`node "{NODE}" {{ policy = "write" }}` and `session "{NODE}" {{ policy = "write" }}`'
 TOKEN_LACKS_RIGHT = FailoverDelay(
     f'the Consul token lacks a right that pgctl-agent needs, for the node "{NODE}"',
-    "Consul refuses it a session on that node, so an agent with this token must protect the leader lock by a lock delay",
+    "it may not write that node or its sessions, without which an agent must protect the leader lock by a lock delay",
     f"add {_RULES} to the token's policy, before a move from Patroni. Restart the agents of pgctl that already run",
 )
 LEADER_HAS_DELAY = FailoverDelay(
@@ -21,14 +20,14 @@ _NEGLIGIBLE_DELAY_NS = 10**9
 
 
 def failover_delay(client: ConsulClient, leader_key: str, *, has_members_token: bool, end: Instant) -> FailoverDelay | None:
-    """Tries the client's token, and then looks at the leader's session, which may be older than the token's policy."""
-    refusal = client.try_session(NODE, end=end)
-    if messages.is_missing_node(refusal):  # the token may create sessions, which only members do
-        if not client.may_register_node(NODE, end=end):
-            return TOKEN_LACKS_RIGHT
-    elif has_members_token and messages.is_denial(refusal):
-        return TOKEN_LACKS_RIGHT
+    """Asks for the token's rights, and looks at the leader's session, which may be older than the token's policy."""
     session = client.read_holder(leader_key, end=end)
+    may_create_sessions = client.may_write("session", NODE, end=end)  # which only members do
+    if has_members_token and may_create_sessions is False:
+        return TOKEN_LACKS_RIGHT
+    node_exists = session.get("Node") == NODE
+    if may_create_sessions and not node_exists and client.may_write("node", NODE, end=end) is False:
+        return TOKEN_LACKS_RIGHT
     is_intended = session.get("Checks") or session.get("NodeChecks")
     delay = session.get("LockDelay")
     return LEADER_HAS_DELAY if isinstance(delay, int) and delay > _NEGLIGIBLE_DELAY_NS and not is_intended else None
