@@ -109,10 +109,12 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         remedy = f"look for the cause in {agent_advice.log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
+        can_hand_over = leader.failsafe and leader.knows_failsafe_handover
+        otherwise = f", or move the primary with `{reading.command('switchover')}`" if can_hand_over else ""
         yield Finding(
             f"the leader {leader.name} cannot reach the DCS",
             f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",
-            f"check the network between {leader.name} and the servers of the DCS",
+            f"check the network between {leader.name} and the servers of the DCS{otherwise}",
             leader.name,
         )
 
