@@ -246,14 +246,14 @@ class Injector:
         run = server.starts
 
         def run_out_of_memory() -> None:
-            if server.writable and server.starts == run:
+            if server.writable and not server.frozen and server.starts == run:
                 world.replication.write_uncommitted(server)
                 self._striking(Act(0, "kill backend", server.name))()
             self._retry_query(runs_for, until)
 
         if world.now + runs_for > until:
             return
-        if server.writable:
+        if server.writable and not server.frozen:
             self._striking(Act(0, modes.BATCH, server.name, until - world.now, number=WRITTEN_BY_QUERY))()
             world.at(runs_for, run_out_of_memory)
         else:
