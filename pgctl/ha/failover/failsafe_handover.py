@@ -27,6 +27,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import HandoverReport, Offer
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
+from pgctl.model.settings import SyncMode
 from pgctl.model.sync import SyncState
 
 REQUESTED_BY = "the setting register_service"
@@ -145,7 +146,9 @@ def sync_with_candidate(view: ReadView) -> SyncState | None:
         return None
     if not view.cluster.synchronous or not sync.leads(request.leader) or sync.lists(view.me):
         return None
-    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), sync.quorum)
+    # One more voter needs one more vote, or the next primary's commits would have to wait for one more standby.
+    adds_vote = view.settings.synchronous_mode is SyncMode.QUORUM and bool(sync.standbys)
+    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), sync.quorum + adds_vote)
 
 
 def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
