@@ -90,7 +90,11 @@ def silent(cluster: Cluster) -> dict[str, str]:
 def last_leader(cluster: Cluster) -> str:
     """The leader, or the last one if there is none; empty if the DCS does not say."""
     promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
-    return cluster.leader_name or cluster.journal.reported.leader or cluster.sync.leader or promoted
+    # A leader writes its claim and `/sync` before its promotion, and may lose the DCS before it reports that.
+    claim = cluster.timeline_claim
+    is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
+    unreported = claim.member if is_unreported else None
+    return cluster.leader_name or unreported or cluster.journal.reported.leader or cluster.sync.leader or promoted
 
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:

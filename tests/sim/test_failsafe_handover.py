@@ -60,3 +60,7 @@ def test_the_swarm_draws_it():
     outcomes = [run(swarm.FIRST_WITH_LEADER_ALONE + 1 + 8 * index, mode=Mode.SWARM) for index in range(4)]
     assert not any(outcome.violations for outcome in outcomes)
     assert any(isinstance(event, Resigned) for outcome in outcomes for event in outcome.record.events)
+
+
+def test_a_candidate_that_loses_the_dcs_at_once_is_shown_as_the_last_leader():
+    assert not run(2100833, mode=Mode.SWARM).violations
