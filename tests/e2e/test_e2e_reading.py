@@ -38,7 +38,15 @@ ARGUMENTS = {
     "setup": "--address 127.0.0.1",
     "join": "127.0.0.1:{rest_port} no-token --address 127.0.0.1",
 }
-FURTHER = ("list --all", "status --all", "history --all", "history --events", "show-config --effective", "haproxy", "completion bash")
+FURTHER = (
+    "list --all",
+    "status --all",
+    "history --all",
+    "history --events",
+    "show-config --effective",
+    "haproxy",
+    "completion bash",
+)
 MAY_FAIL = ("doctor", "backup", "recover", "reset-votes", "setup", "join", "leave")
 """This cluster has no backups, and `setup` has not made it. Other commands must succeed, so none passes by a usage error."""
 
