@@ -10,7 +10,7 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import operations
 from pgctl.rest.client import ApiCall
 
-_WITHIN = Seconds(1.0)
+_WITHIN = Seconds(10.0)
 _PAUSES = (0.0, 0.05, 0.1, 0.2)
 """Seconds before each wakeup. One is lost if it comes during an attempt that began too early."""
 
