@@ -51,7 +51,8 @@ class RelayedStore(Store):
                 url = answer.call.api_url
                 if answer.response is not None and (reading := relay.read(answer.response.text)) is not None:
                     self._prefer(url)
-                    return reading if reading.has_drains else self._read_from_newer(reading.scope, path) or reading
+                    of_newer_agent = None if reading.has_drains else self._read_from_newer(reading.scope, path)
+                    return of_newer_agent or reading
                 if answer.response is not None or url not in failures:  # a last short attempt only times out
                     failures[url] = answer
             _check_not_refused(failures.values())

@@ -306,7 +306,8 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         if held <= MUCH_WAL:
             continue
         if name in of_member:
-            owner, remedy = f"the member {of_member[name]}", reading.explanation(of_member[name])
+            owner = f"the member {of_member[name]}"
+            remedy = reading.explanation(of_member[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
             program = agent_advice.program(cluster, name, reading.answers)

@@ -125,8 +125,8 @@ def _role_left(name: str, reading: Reading) -> str | None:
     if member is None or not member.drained:
         return f"the agent of {name} has not applied the drain"
     leader = reading.by_name.get(reading.last_leader)
-    senders = (leader.report.replication or ()) if leader else ()
-    confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders)
+    senders = leader.report.replication if leader else None
+    confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
     if cluster.synchronous and (cluster.sync.lists(name) or confirms):
         return f"{name} is still a synchronous standby"
     return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None

@@ -122,10 +122,12 @@ def check_request(
         cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
     if blockers:
-        known, silent = target.registered(cluster), list[str]()
+        known = target.registered(cluster)
+        silent: list[str] = []
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
         if request.candidate in membership.silent(cluster):
-            mistyped, silent = [], [f"{request.candidate} is unreachable. Check the agent on its host."]
+            mistyped = []
+            silent = [f"{request.candidate} is unreachable. Check the agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
         goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(
@@ -282,7 +284,8 @@ def _follow(
     while True:
         answer = sent.wait_for_result(Seconds(0.001))
         now = following.read()
-        missing, requested = phases.waiting_for(cluster, now), phases.is_requested(cluster, now)
+        missing = phases.waiting_for(cluster, now)
+        requested = phases.is_requested(cluster, now)
         promoted = phases.is_promoted(cluster, now)
         request_seen = request_seen or now.failover_request is not None
         if promoted and seconds is None:

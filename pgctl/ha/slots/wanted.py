@@ -95,7 +95,8 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """The slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
     if not use_slots(view):
         return {}
-    names, may_lead = _for_members(view, leading=leading), leading or not view.host.never_leads
+    names = _for_members(view, leading=leading)
+    may_lead = leading or not view.host.never_leads
     found = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
     for name, slot in permanent(view).items():
         if may_lead if slot.type == PHYSICAL else keeps_logical(view, leading=leading):
