@@ -9,6 +9,7 @@ def main() -> int:
     gc.disable()  # collecting garbage during the imports would take a fifth of the start
     from pgctl.agent import program
 
+    gc.collect()  # else their garbage would be frozen too
     gc.freeze()  # what the imports have made stays, so no later collection needs to visit it
     gc.enable()
     return program.main()
