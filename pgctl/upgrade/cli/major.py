@@ -178,7 +178,8 @@ def describe_cancellation(cluster: Cluster) -> Iterator[str]:
 def conclusion(cluster: Cluster) -> tuple[str, ...]:
     """The last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
     plan, finish = cluster.upgrade, f"`pgctl upgrade {cluster.scope} --finish`"
-    todo = [f"Take a full backup: no earlier one can restore what PostgreSQL {plan.to} writes from now on."]
+    backup = "Wait for the automatic full backup" if cluster.backup.first.repository else "Take a full backup"
+    todo = [f"{backup}: no earlier one can restore what PostgreSQL {plan.to} writes from now on."]
     if plan.fallback:
         todo.append("Refresh the materialized views.")
     if plan.keeper:

@@ -9,6 +9,7 @@ import pytest
 from pgctl.cli import target
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views import cluster as views
+from pgctl.model.backup import BackupState, RepositoryState
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents.cluster import write_upgrade
 from pgctl.model.documents.member import read_member, write_member
@@ -164,6 +165,13 @@ def test_the_last_lines_say_what_is_left_to_do() -> None:
     kept, back = ("\n".join(major.conclusion(led_by("b", plan))) for plan in (KEPT, KEPT.turned(Step.DONE)))
     assert all(words in kept for words in ("full backup", "--back", "--finish", "postgresql.bin_dir"))
     assert "--finish" in back and "--back" not in back and "bin_dir" not in back
+
+
+def test_nobody_is_told_to_take_a_backup_that_the_cluster_takes_by_itself() -> None:
+    cluster = led_by("b", KEPT)
+    assert "Take a full backup" in major.conclusion(cluster)[1]
+    with_backups = cluster._replace(backup=BackupState(RepositoryState("/srv/backups")))
+    assert "Wait for the automatic full backup" in major.conclusion(with_backups)[1]
 
 
 def test_a_cancellation_is_asked_of_the_leader(prod: FakeCluster) -> None:
