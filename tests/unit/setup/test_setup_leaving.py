@@ -1,11 +1,15 @@
 """The last host's server becomes a service of the system."""
 
 from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.setup import facts, host, leaving
+from pgctl.setup.cli.commands import leave
 from pgctl.setup.facts import Server
 from pgctl.setup.steps import File
 
@@ -40,3 +44,11 @@ def test_a_server_without_a_unit_gets_one_and_a_single_configuration_file():
     assert [line for line in merged.splitlines() if line[0] != "#"] == ["work_mem = 1MB", "work_mem = '7MB'"]
     assert r'Environment="PGDATA=/srv/50%% \x22full\x22\x0aUser=root"' in unit.splitlines()
     assert written(merged) == [unit], "an interrupted run does not merge again"
+
+
+@pytest.mark.parametrize(("command", "is_warned"), [("/bin/true", False), ("pgbackrest --config=data.pgbackrest/a", True)])
+def test_the_operator_learns_that_scheduled_backups_end(tmp_path, command, is_warned):
+    (tmp_path / "postgresql.conf").write_text(f"archive_command = '{command}'\n")
+    member = SimpleNamespace(data_dir=str(tmp_path), config_dir="")
+    _, fate = leave._hand_over(None, member, (), facts.debian_server("15/main", 5432, str(tmp_path)))
+    assert ("nothing takes or expires backups" in fate) == is_warned

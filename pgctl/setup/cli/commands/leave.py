@@ -183,10 +183,13 @@ def _hand_over(
             steps = leaving.to_unit(server, config_dir, settings, base, hosts.LAYOUT)
     answers = Call("wait until the server accepts connections", partial(_await_server, context, server))
     service = f"Debian's {server.entry}" if server.entry else server.unit
-    return (*steps, *leaving.start(server), answers), (
+    fate = (
         f"It is the last one: its server restarts as {service}, with all data, settings and passwords. "
         f"Nothing renews its certificate any more, {member.data_dir}/server.crt."
     )
+    if _archives(member):
+        fate += " It still archives its WAL, but nothing takes or expires backups any more: run pgBackRest from cron."
+    return (*steps, *leaving.start(server), answers), fate
 
 
 def _choose_service(member: Member, known: Sequence[Server]) -> Server:
