@@ -68,6 +68,6 @@ def test_a_host_is_drained_in_every_cluster(tmp_path):
 def test_the_page_of_the_guide_plays(tmp_path):
     require(PATRONI)
     page = fleet_page.played(tmp_path)
-    assert "error:" not in page
+    assert [line for line in page.splitlines() if "error:" in line] == ["error: pg2 is unreachable"]
     for words in ("Ready for a failover: 2.", "billing is skipped", "Clusters restarted: 2."):
         assert words in page and words in fleet_page.PAGE.read_text()
