@@ -86,6 +86,10 @@ _SMALLEST_BUDGET = 0.5
 _HURRIED_READ = Seconds(0.2)
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
+_COMPARISON_WITHIN = Seconds(15.0)
+"""The seconds for comparing the WAL here with another server's. That takes several logins, perhaps at a distant site."""
+_COMPARISON_AWAITED = 2.0
+"""A cycle waits this many seconds for such a comparison. A later cycle gets the answer to a slower one."""
 _REPEATED: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
 """The cycles repeat these effects until they succeed. Their failures are reported like those of tasks with these names."""
 _WITHOUT_LANE = (
@@ -115,13 +119,17 @@ FENCE = "the start of the fence process"
 _STORE = "the DCS"
 _SERVER = "the server"
 _QUESTIONS = "the question to a server"
+_HISTORY = "the comparison with the upstream's history"
+_MISSING_WAL = "the search for missing WAL"
 _KILL = "the kill of the server"
 _REMOVAL = "the removal of replaced data"
 
 _LANES: Mapping[type[Request[Any]], str] = {
     KillServer: _KILL,  # it has a lane of its own, because the others may hang on the server's disk
     **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
-    **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadLeaderSyncNames, ReadActivity), _QUESTIONS),
+    **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), _QUESTIONS),
+    ReadUpstreamHistory: _HISTORY,  # a lane keeps only one late answer, and a cycle may need both of these
+    FindMissingWal: _MISSING_WAL,
 }
 """This maps a request to its lane. A request that is not listed goes to the DCS."""
 
@@ -137,6 +145,7 @@ class Driver:
         self._server_state = ServerState(Phase.HUNG)
         self._server_read_at = Instant(0)
         self._cycle_deadline = Instant(0)
+        self._comparison_asked_at: dict[str, Instant] = {}
         self._logged_warnings: dict[str, str] = {}
         self._logged_notes: tuple[str, ...] = ()
         self.quit_reason = ""
@@ -170,12 +179,17 @@ class Driver:
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
             self._prepare_release()
-        work_key = None
+        work_key: object = None
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
             work_key = request  # if the same configuration is still being written, that write counts for this request
         lane = _LANES.get(type(request), _STORE)
         budget = self._budget() if lane == _STORE else self._budget(self.settings.ttl / 6)
+        if lane in (_HISTORY, _MISSING_WAL):
+            self._forget_outdated_comparison(lane)
+            budget = Seconds(min(budget, _COMPARISON_AWAITED))
+            state = self._server_state  # a late answer holds only for the data that were compared
+            work_key = request, state.postmaster, state.phase, state.timeline, state.control
         try:
             answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
@@ -197,6 +211,13 @@ class Driver:
     def forget_configuration(self) -> None:
         """Discards the result of a write that timed out, so that the configuration is written again."""
         self._calls.forget(CONFIGURATION)
+
+    def _forget_outdated_comparison(self, lane: str) -> None:
+        """Discards a late answer that the cycles have stopped asking for, because the other server may have changed."""
+        now = self._services.clock.now()
+        if now - self._comparison_asked_at.get(lane, now) > _COMPARISON_WITHIN + self.settings.loop_wait:
+            self._calls.forget(lane)
+        self._comparison_asked_at[lane] = now
 
     def _prepare_release(self) -> None:
         """Ends the processes that a crashed server has left, and gives a running callback a moment to end."""
@@ -266,9 +287,9 @@ class Driver:
             case AskMembers():
                 return leadership.ask_members(services, request, self._member_budget())
             case ReadUpstreamHistory(upstream, replayed):
-                return services.server.upstream_history(upstream, self._budget(2.0), replayed=replayed)
+                return services.server.upstream_history(upstream, _COMPARISON_WITHIN, replayed=replayed)
             case FindMissingWal(leader, lsn):
-                return services.server.missing_wal(leader, lsn, self._budget(2.0))
+                return services.server.missing_wal(leader, lsn, _COMPARISON_WITHIN)
             case ReadLeaderSyncNames(leader):
                 return services.server.sync_names_of(leader, self._budget(2.0))
             case ReadActivity():
@@ -409,7 +430,8 @@ class Driver:
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
         if isinstance(job, Rebuild) and self._calls.busy(_REMOVAL):
             return Answer(EffectOutcome.REJECTED, f"{_REMOVAL} is still running")
-        self.forget_configuration()
+        for lane in (CONFIGURATION, _HISTORY, _MISSING_WAL):  # the job outdates their late results
+            self._calls.forget(lane)
         refusal = self._services.jobs.start(job)
         return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)
 

@@ -8,11 +8,20 @@ import pytest
 
 from pgctl.agent.driver import Driver
 from pgctl.agent.workers.timed_calls import StillRunning, TimedCalls
-from pgctl.ha.types.effects import EffectOutcome, ReadCluster, ReadServer, StartJob, WriteConf
+from pgctl.ha.types.effects import (
+    EffectOutcome,
+    FindMissingWal,
+    ReadCluster,
+    ReadServer,
+    ReadUpstreamHistory,
+    StartJob,
+    WriteConf,
+)
 from pgctl.ha.types.jobs import StartStandby, Stop
 from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.settings import Settings
+from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.driver_requests import requests, sample
@@ -139,3 +148,53 @@ def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_un
     written.set()
     assert after_a_turn(lambda: agent.loop.memory.conf is not None)
     assert agent.server.calls.count("write_conf") == 1
+
+
+DISTANT = Upstream("b", "192.0.2.1", 5432)
+HISTORY = ReadUpstreamHistory(DISTANT, 100)
+
+
+def far_from_its_upstream():
+    """Returns an agent whose comparisons need five seconds, and so end only after the cycle that began them."""
+    agent = FakeAgent(settings=Settings(ttl=9))
+    slow_calls = []
+
+    def answer_late(answer, budget):
+        slow_calls.append(answer)
+        if budget < 5:
+            raise ServerError("no answer before the deadline")
+        return answer
+
+    def wait(event, longest):
+        assert event.wait(PATIENCE)
+        is_late = bool(slow_calls)
+        slow_calls.clear()
+        return not is_late
+
+    agent.server.upstream_history = lambda upstream, budget, replayed: answer_late(TimelineHistory(2), budget)
+    agent.server.missing_wal = lambda leader, lsn, budget: answer_late("0000000000000007", budget)
+    agent.driver._calls = TimedCalls(wait)
+    agent.driver.begin()
+    return agent
+
+
+def test_a_comparison_with_a_distant_server_is_answered_in_a_later_cycle():
+    driver = far_from_its_upstream().driver
+    for missing in ("", "0000000000000007"):
+        assert driver.perform(HISTORY) is None
+        assert driver.perform(HISTORY) == TimelineHistory(2)
+        assert driver.perform(FindMissingWal(DISTANT, 100)) == missing
+
+
+@pytest.mark.parametrize("change", ["time", "position", "server", "job"])
+def test_a_late_comparison_is_not_used_after_a_change(change):
+    agent = far_from_its_upstream()
+    assert agent.driver.perform(HISTORY) is None
+    if change == "time":
+        agent.clock.sleep(Seconds(60))
+    elif change == "server":
+        agent.driver.perform(ReadServer())
+    elif change == "job":
+        agent.driver.perform(StartJob(Stop()))
+        assert agent.jobs.wait(PATIENCE)
+    assert agent.driver.perform(replace(HISTORY, replayed=200) if change == "position" else HISTORY) is None
