@@ -4,7 +4,7 @@
 export PYTHON
 # As root: the user to run PostgreSQL as.
 export PGCTL_RUN_AS
-PYTEST_ARGS =
+PYTEST_ARGS ?=
 BENCH_ARGS =
 # make bench: patroni, to play the same beside it
 PEER =
