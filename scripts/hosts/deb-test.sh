@@ -35,6 +35,9 @@ systemctl enable --now pgctl-agent
 healthy
 pgctl list
 
+echo "Python and libpq share the system's OpenSSL"
+[ "$(grep -o '/.*/libssl.*' "/proc/$(agent)/maps" | sort -u)" = "$(realpath /usr/lib/*/libssl.so.3)" ]
+
 echo "A crash of the agent leaves the server alone, and so does an upgrade"
 before=$(server) killed=$(agent)
 kill -9 "$killed"

@@ -85,7 +85,7 @@ The package bundles these libraries, unchanged from PyPI, where their sources ar
 
 $bundled
 
-psycopg2-binary holds libpq, OpenSSL, and what they link to:
+psycopg2-binary holds libpq and what it links to. A .deb has links to the system's OpenSSL 3 in place of that copy:
 
 $(ls "$site/psycopg2_binary.libs")
 
@@ -96,7 +96,20 @@ END
 
 # --- the two formats ---------------------------------------------------------------------------------------------------------
 
+# Lets the bundled libpq use the system's OpenSSL, which Python loads anyway. A second copy would cost each agent 6 MiB, and miss
+# the system's security updates. The RPM keeps that copy, because EL's builds of OpenSSL have not been tried.
+share_openssl() {
+    libraries=$site/psycopg2_binary.libs
+    for name in libssl libcrypto; do
+        copy=$(ls "$libraries/$name"-*.so.3) || fail "psycopg2-binary has no OpenSSL 3" "Pin a version that has, in bundled.txt."
+        ln -sf "/usr/lib/$processor-linux-gnu/$name.so.3" "$copy"
+    done
+    later=$(grep -rahoE 'OPENSSL_3\.[0-9]+\.[0-9]+' "$libraries" "$site/psycopg2" | grep -vxF OPENSSL_3.0.0 | sort -u | xargs)
+    [ -z "$later" ] || fail "psycopg2-binary needs $later, which not every system has" "Pin an earlier version in bundled.txt."
+}
+
 pack_deb() {
+    [ -z "$processor" ] || share_openssl
     mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
     install -Dm 644 systemd/policy/apt.conf "$root/etc/apt/apt.conf.d/02autoremove-pgctl"
     # This saves each host some seconds, but only the same version of Python can do it.
@@ -111,7 +124,7 @@ Architecture: $architecture
 Maintainer: The pgctl authors
 Section: database
 Priority: optional
-Depends: python$python, procps, postgresql$(printf ' | postgresql-%s' $majors)
+Depends: python$python, libssl3t64 | libssl3, procps, postgresql$(printf ' | postgresql-%s' $majors)
 Recommends: $recommended, etcd-server, iproute2
 Description: $summary
 $(echo "$description" | sed 's/^/ /')
