@@ -7,13 +7,30 @@ from collections.abc import Mapping
 
 import pytest
 
+from pgctl.cli.operations import switchover_phases
 from pgctl.model import election
 from tests.unit.cli.agent_replies import promote, switch_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed, interrupt
 
 
-def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeCluster) -> None:
-    prod.agent("a").answers["POST", "/switchover"] = switch_over(prod, "b")
+def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeCluster, monkeypatch) -> None:
+    read_phases = switchover_phases._former_leader_phases
+    stop_seen = threading.Event()
+
+    def note_the_stop(before, now):
+        if now.member("a").state == "stopping":
+            stop_seen.set()
+        return read_phases(before, now)
+
+    def answer(body):
+        """The stop is the one phase that leaves no trace, so it lasts until the command has read it."""
+        prod.put("failover", {"leader": "a", "member": "b"})
+        prod.member("a", state="stopping", replication_state=None)
+        stop_seen.wait(BUDGET)
+        return switch_over(prod, "b")(body)
+
+    monkeypatch.setattr(switchover_phases, "_former_leader_phases", note_the_stop)
+    prod.agent("a").answers["POST", "/switchover"] = answer
     result = prod.run("switchover", "--candidate", "b", "--force")
     assert result.exit_code == 0, result.stderr
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a", "candidate": "b"})]
