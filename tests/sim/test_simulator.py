@@ -351,3 +351,14 @@ def test_a_standby_that_crashes_during_a_live_upgrade_keeps_its_copy() -> None:
     )
     outcome = run(55020, Plan(15.0, "", acts, mode=Mode.UPGRADE, rewinds=False))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_the_downtime_of_a_rollback_does_not_count_from_an_earlier_stop_of_its_target() -> None:
+    acts = (
+        Act(6.36, "upgrade live", "c", 14.073, other="b", number=15.0),
+        Act(31.497, "full disk", "a", 2.91, other="b", number=5.0),
+        Act(81.139, "kill agent", "a", 5.515, other="c", number=30.0),
+        Act(81.595, "go back", "b", 0.253, other="c", number=15.0),
+    )
+    outcome = run(159, Plan(15.0, "", acts, mode=Mode.UPGRADE))
+    assert not outcome.violations, shorter(outcome)

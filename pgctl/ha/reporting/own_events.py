@@ -185,7 +185,8 @@ def _of_upgrade(view: ReadView, taken: Event) -> Event:
         return taken
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
     refused = Refused(round(view.since(view.recall(Vacancy).since), 3), None)
-    return taken._replace(what="upgrade", by=plan.by, why=why, refused=refused)
+    former = taken.source or plan.leader  # an agent that started after the handover has seen no leader
+    return taken._replace(what="upgrade", source=former, by=plan.by, why=why, refused=refused)
 
 
 def _with_request(view: View, event: Event) -> Event:
