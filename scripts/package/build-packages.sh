@@ -96,7 +96,7 @@ END
 
 # --- the two formats ---------------------------------------------------------------------------------------------------------
 
-# Lets the bundled libpq use the system's OpenSSL, which Python loads anyway. A second copy would cost each agent 6 MiB, and miss
+# Lets the bundled libpq use the system's OpenSSL, which Python loads anyway. A second copy would cost each agent 5 MiB, and miss
 # the system's security updates. The RPM keeps that copy, because EL's builds of OpenSSL have not been tried.
 share_openssl() {
     libraries=$site/psycopg2_binary.libs
