@@ -85,12 +85,13 @@ def of_server(instance: Instance, lc_messages: str) -> Language:
     locale = re.split(r"[.@]", next(filter(None, (lc_messages, *inherited)), "C"))[0]
     if locale.startswith(("C", "POSIX", "en")):
         return ENGLISH
-    beside_binaries = Path(os.path.realpath(instance.bin_dir or "/usr/local/bin")).parent / "share" / "locale"
+    # A server finds its catalogs relative to its binaries. Debian has those four levels down, in lib/postgresql/15/bin.
+    prefixes = Path(os.path.realpath(instance.bin_dir or "/usr/local/bin")).parents[:4]
     catalog = f"postgres-{files.known_major(instance.data_dir)}.mo"
-    for directory in (beside_binaries, Path("/usr/share/locale")):
+    for prefix in (*prefixes, Path("/usr")):
         for name in (locale, locale.partition("_")[0]):
             with suppress(OSError, ValueError, struct.error):
-                return _load(directory / name / "LC_MESSAGES" / catalog)
+                return _load(prefix / "share" / "locale" / name / "LC_MESSAGES" / catalog)
     return ENGLISH
 
 
