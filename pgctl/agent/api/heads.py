@@ -1,20 +1,22 @@
-"""Parses the head of a request, and formats that of a reply (RFC 9112). `http.client` parses the header fields.
+"""Parses the head of a request, and formats that of a reply (RFC 9112). `email.parser` parses the header fields.
 
 `http.server` would do the first line too, but its imports take 0.6 MiB for pages and files that the agent does not serve.
 """
 
-import io
 import re
 from collections.abc import Mapping
-from http.client import HTTPException, parse_headers, responses
+from email.parser import Parser
+from http import HTTPStatus
 from typing import NamedTuple
 
 from pgctl.agent.shared.command_queue import Refused
 
 MALFORMED = 400, "malformed request"
 TOO_LARGE = 431, "the head of the request is too large"
+_MOST_LINES = 100
+_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 _AMBIGUOUS = re.compile(rb"\r(?!\n)|\n[ \t]")
-"""A lone CR or a folded line. `http.client` accepts both, and a proxy may see other headers in them (RFC 9112, 2.2, 5.2)."""
+"""A lone CR or a folded line. The parser accepts both, and a proxy may see other headers in them (RFC 9112, 2.2, 5.2)."""
 
 
 class RequestHead(NamedTuple):
@@ -46,10 +48,9 @@ def parse_request(head: bytes) -> RequestHead:
 
 
 def _parse_fields(fields: bytes) -> dict[str, str]:
-    try:
-        message = parse_headers(io.BytesIO(fields))
-    except HTTPException as error:
-        raise Refused(*TOO_LARGE) from error
+    if fields.count(b"\n") > _MOST_LINES:
+        raise Refused(*TOO_LARGE)
+    message = Parser().parsestr(fields.decode("latin-1"))
     if message.defects:
         raise Refused(*MALFORMED)
     headers: dict[str, str] = {}
@@ -61,4 +62,4 @@ def _parse_fields(fields: bytes) -> dict[str, str]:
 
 def format_reply(status: int, headers: Mapping[str, str]) -> bytes:
     fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    return f"HTTP/1.1 {status:d} {responses.get(status, '')}\r\n{fields}\r\n".encode("latin-1")
+    return f"HTTP/1.1 {status:d} {_PHRASES.get(status, '')}\r\n{fields}\r\n".encode("latin-1")

@@ -31,3 +31,10 @@ def test_another_first_line_is_refused(line):
 
 def test_a_reply_has_the_phrase_of_its_status():
     assert heads.format_reply(503, {"Server": "a"}) == b"HTTP/1.1 503 Service Unavailable\r\nServer: a\r\n\r\n"
+
+
+def test_a_hundred_headers_are_too_many():
+    assert heads.parse_request(b"GET / HTTP/1.1\r\n" + b"A: b\r\n" * 99 + b"\r\n").headers["a"].count("b") == 99
+    with pytest.raises(Refused) as refused:
+        heads.parse_request(b"GET / HTTP/1.1\r\n" + b"A: b\r\n" * 100 + b"\r\n")
+    assert refused.value.reply.status == 431
