@@ -274,7 +274,6 @@ PURE = (
 HIDDEN_IMPORTS = {
     "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
     "backup/cipher.py": "only a primary with backups needs `cryptography`",
-    "agent/main.py": "it turns the garbage collector off for the imports",
     "agent/program.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",
     "primitives/spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
