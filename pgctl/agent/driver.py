@@ -141,11 +141,10 @@ class Driver:
         self._services = services
         self.settings = settings
         """These are the settings from the last read of the DCS."""
-        self._calls = calls or TimedCalls()
+        self._calls = calls or TimedCalls(services.clock)
         self._server_state = ServerState(Phase.HUNG)
         self._server_read_at = Instant(0)
         self._cycle_deadline = Instant(0)
-        self._comparison_asked_at: dict[str, Instant] = {}
         self._logged_warnings: dict[str, str] = {}
         self._logged_notes: tuple[str, ...] = ()
         self.quit_reason = ""
@@ -186,7 +185,8 @@ class Driver:
         lane = _LANES.get(type(request), _STORE)
         budget = self._budget() if lane == _STORE else self._budget(self.settings.ttl / 6)
         if lane in (_HISTORY, _MISSING_WAL):
-            self._forget_outdated_comparison(lane)
+            # The other server may have changed since the cycles stopped asking.
+            self._calls.forget(lane, unasked_for=_COMPARISON_WITHIN + self.settings.loop_wait)
             budget = Seconds(min(budget, _COMPARISON_AWAITED))
             state = self._server_state  # a late answer holds only for the data that were compared
             work_key = request, state.postmaster, state.phase, state.timeline, state.control
@@ -211,13 +211,6 @@ class Driver:
     def forget_configuration(self) -> None:
         """Discards the result of a write that timed out, so that the configuration is written again."""
         self._calls.forget(CONFIGURATION)
-
-    def _forget_outdated_comparison(self, lane: str) -> None:
-        """Discards a late answer that the cycles have stopped asking for, because the other server may have changed."""
-        now = self._services.clock.now()
-        if now - self._comparison_asked_at.get(lane, now) > _COMPARISON_WITHIN + self.settings.loop_wait:
-            self._calls.forget(lane)
-        self._comparison_asked_at[lane] = now
 
     def _prepare_release(self) -> None:
         """Ends the processes that a crashed server has left, and gives a running callback a moment to end."""

@@ -127,7 +127,7 @@ def _why_not_streaming(view: View) -> str:
         return f"{_lacks_wal(view)}, which comes next here: switch over to another member, and reinitialize this one"
     archive = ", WAL comes from the archive" if view.server.replication_state else ""
     if history is None:
-        return f"it does not answer{archive}"
+        return f"it has not answered{archive}"  # a slow answer may still arrive
     if divergence.upstream_was_reset(view):
         return f"{divergence.AFTER_RESET}: copy what you need from here before you create this standby cluster again"
     if divergence.diverged(view) is True:

@@ -60,7 +60,7 @@ def hanging(agent: FakeAgent, stuck: Stuck, settings: Settings) -> Driver:
                 return False
         return True
 
-    return Driver(replace(agent.services, store=stuck, server=stuck), settings, TimedCalls(wait))
+    return Driver(replace(agent.services, store=stuck, server=stuck), settings, TimedCalls(agent.clock, wait))
 
 
 @pytest.mark.parametrize("ttl", [5, 30, 3600])
@@ -97,7 +97,7 @@ def test_a_configuration_that_is_still_written_holds_up_a_start_and_no_stop(stuc
 
 
 def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
-    calls, done, go_on = TimedCalls(), [], threading.Event()
+    calls, done, go_on = TimedCalls(FakeClock()), [], threading.Event()
 
     def work(what):
         go_on.wait(PATIENCE)
@@ -122,6 +122,19 @@ def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
         calls.call("lane", lambda: 1 / 0, PATIENCE)
 
 
+def test_late_work_stays_current_for_as_long_as_it_is_asked_for():
+    clock = FakeClock()
+    calls = TimedCalls(clock)
+    go_on = threading.Event()
+    for _ in range(3):
+        with pytest.raises(StillRunning):
+            calls.call("lane", lambda: go_on.wait(PATIENCE) and "first", Seconds(0.01), same=1)
+        clock.sleep(Seconds(9))
+        calls.forget("lane", unasked_for=10)
+    go_on.set()
+    assert calls.call("lane", lambda: "again", PATIENCE, same=1) == "first"
+
+
 def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_until_it_is():
     agent, writing = LoopingAgent(FakeClock(), FakeServer(Phase.PRIMARY)), []
     written = agent.server.holds["write_conf"] = threading.Event()
@@ -138,7 +151,7 @@ def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_un
     def after_a_turn(true):
         return any(agent.loop.turn() or true() for _ in range(10))
 
-    agent.driver._calls = TimedCalls(wait)
+    agent.driver._calls = TimedCalls(agent.clock, wait)
     agent.write("initialize", "7000000000000000001")
     agent.write("config", '{"ttl":5,"loop_wait":1,"retry_timeout":1}')
     assert after_a_turn(lambda: agent.driver.conf_write_timed_out)
@@ -173,7 +186,7 @@ def far_from_its_upstream():
 
     agent.server.upstream_history = lambda upstream, budget, replayed: answer_late(TimelineHistory(2), budget)
     agent.server.missing_wal = lambda leader, lsn, budget: answer_late("0000000000000007", budget)
-    agent.driver._calls = TimedCalls(wait)
+    agent.driver._calls = TimedCalls(agent.clock, wait)
     agent.driver.begin()
     return agent
 
