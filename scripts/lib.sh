@@ -114,6 +114,7 @@ debian_suite() { # NUMBER
 
 # apt_of SUITE STATE PROGRAM WORD...: apt-get or apt-cache as on a bare Debian of that release; `apt-get update` comes first. Its
 # lists are in the directory STATE, so the system's are not touched. The archive and its keys are the system's.
+# With APT_TYPE=deb-src it reads the source packages.
 apt_of() (
     suite=$1 state=$2 program=$3 keys=/usr/share/keyrings/debian-archive-keyring.gpg uri=$(debian_archive)
     shift 3
@@ -122,7 +123,7 @@ apt_of() (
     mkdir -p "$state/lists/partial" "$state/cache/archives/partial"
     [ -e "$state/status" ] || : >"$state/status"
     [ "$suite" != experimental ] || suite="sid experimental" # it holds only what differs
-    for each in $suite; do echo "deb [signed-by=$keys] $uri $each main"; done >"$state/sources.list.new"
+    for each in $suite; do echo "${APT_TYPE:-deb} [signed-by=$keys] $uri $each main"; done >"$state/sources.list.new"
     _same "$state/sources.list.new" "$state/sources.list" || mv "$state/sources.list.new" "$state/sources.list"
     "$program" -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=/nonexistent -o Dir::State::Lists="$state/lists" \
         -o Dir::State::status="$state/status" -o Dir::Cache="$state/cache" -o Dir::Cache::pkgcache=pkgcache.bin \
@@ -222,6 +223,22 @@ need_later_postgresql() (
     prefix=$(conda_environment "postgresql/$later" "postgresql=$later") || exit
     if [ "$(realpath "$(postgresql_versions)/$major")" != "${own%/*}" ]; then ln -sfnT "${own%/*}" "$(postgresql_versions)/$major"; fi
     echo "$prefix/bin"
+)
+
+# Prints the directory of PostgreSQL's regression tests, from the source of Debian 12's package. Their database gets upgraded.
+need_regression_tests() (
+    umask 022
+    kept=$(cache_directory)/regress
+    if [ ! -d "$kept" ]; then
+        command -v bzip2 >/dev/null || install_packages bzip2
+        work=$(mktemp -d "$kept.XXXXXX") && cd "$work" || exit
+        trap 'rm -rf "$work"' EXIT
+        apt() { APT_TYPE=deb-src apt_of bookworm "$work/apt" apt-get -qq -o APT::Default-Release= "$@" >&2; }
+        apt update && apt source --download-only postgresql-15 || exit
+        tar -xf ./*.orig.tar.bz2 --no-same-owner --no-same-permissions --strip-components=3 --wildcards '*/src/test/regress' || exit
+        mv regress "$kept" || exit
+    fi
+    echo "$kept"
 )
 
 need_consul() { command -v consul >/dev/null || scripts/develop/unpack.sh bullseye consul usr/bin/consul >/dev/null; }

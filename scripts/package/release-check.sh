@@ -20,7 +20,11 @@ pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
-part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
+part_upgrades() (
+    # Logical slots survive an upgrade only from 17 on, so their tests need a version after that.
+    conda_environment postgresql/18 postgresql=18 >/dev/null && regress=$(need_regression_tests) || exit
+    PGCTL_REGRESS=$regress pytest --slow -k "'(e2e_upgrade and slow) or (contract_upgrade and logical_slots)'"
+)
 part_patroni() { scripts/develop/peer.sh 3.3 >/dev/null && pytest --slow -m slow -k e2e_patroni; }
 part_deb() { scripts/hosts/deb-test.sh; }
 part_hosts() (
