@@ -36,6 +36,7 @@ def word(effect: object) -> str:
             extra = [job.source.name] if isinstance(job, jobs.Clone | jobs.Rebuild | jobs.Rewind) and job.source else []
             if isinstance(job, jobs.Stop):
                 extra = [str(job.mode), *(["handover"] if job.handover else [])]
+                extra += ["and resume the poolers"] if job.resume_poolers else []
             if isinstance(job, jobs.StartStandby | jobs.StartPrimary):
                 upstream = job.conf.upstream
                 extra = [

@@ -92,13 +92,29 @@ class PoolerWorker:
         """Resumes the poolers, as the server was not stopped after all."""
         self._resume(self._paused)
 
+    def resume_ahead(self) -> None:
+        """Resumes the poolers before there is a primary, so that their connections wait for it in HAProxy.
+
+        Each is asked once. They still count as paused, so `tell` resumes one that did not answer.
+        """
+
+        def resume_once(pooler: Pooler) -> None:
+            self.leave()
+            self._server.resume_pooler(pooler)
+
+        for pooler in self._paused:
+            self._begin(partial(resume_once, pooler))
+
     def _resume(self, poolers: Iterable[Pooler]) -> None:
         self._given_up.set()
         self._paused = ()
         self._given_up = threading.Event()
         for pooler in poolers:
-            resume = Call(partial(self._keep_resuming, pooler, self._given_up), "pooler", self._pool)
-            self._resumes = (*(each for each in self._resumes if not each.ended.is_set()), resume)
+            self._begin(partial(self._keep_resuming, pooler, self._given_up))
+
+    def _begin(self, resume: Callable[[], None]) -> None:
+        begun = Call(resume, "pooler", self._pool)
+        self._resumes = (*(each for each in self._resumes if not each.ended.is_set()), begun)
 
     def _keep_resuming(self, pooler: Pooler, given_up: threading.Event) -> None:
         self._server.callback_ended(_CALLBACK_WITHIN)

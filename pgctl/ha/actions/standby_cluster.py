@@ -76,10 +76,7 @@ def start(view: View) -> Plan:
     Disarms the fence, as the server accepts no writes.
     """
     conf = upstreams.standby_conf(view)
-    was_primary = divergence.was_primary(view.server.control)
-    # In a pair HAProxy holds the pooler's connections until the partner has a primary.
-    proxy_waits = view.settings.pair is not None and view.settings.proxy is not None and view.settings.proxy.pooler
-    job = StartStandby(conf=conf, archive_first=was_primary, resume_poolers=was_primary and proxy_waits)
+    job = StartStandby(conf=conf, archive_first=divergence.was_primary(view.server.control))
     followed = f"following {conf.upstream.name}" if conf.upstream else "from the archive"
     return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=followed)
 

@@ -148,8 +148,6 @@ class StartStandby(Job, name="start", owns=Owns.SERVER, event="start", state=Sta
 
     conf: ServerConfig = ServerConfig()
     archive_first: bool = False
-    resume_poolers: bool = False
-    """The next primary is in another cluster, and does not resume the poolers that this member has paused."""
 
 
 class StartPrimary(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):
@@ -204,6 +202,8 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     """The member that is to get all WAL."""
     to_partner: bool = False
     """The candidate is a member of another cluster."""
+    resume_poolers: bool = False
+    """The partner does not resume the poolers here, so this job does. HAProxy then holds their connections."""
     other_site: bool = False
     """The candidate is at another site, so the link to it may be narrow."""
     longest_replay: float = LONGEST_REPLAY

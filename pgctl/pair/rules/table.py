@@ -78,6 +78,7 @@ def stop_for_partner(view: ReadView) -> Plan:
         optional=True,
         candidate=pair.leader,
         to_partner=True,
+        resume_poolers=view.settings.proxy is not None and view.settings.proxy.pooler,
         other_site=True,
         timeout=view.settings.stop_timeout,
         firm=bool(view.settings.primary_stop_timeout),

@@ -4,6 +4,7 @@ pair 2  [ends 0/50]  [forced]  [step stopping]  [by a]  [cleared 3]  [ran]  [for
         its term, and where the WAL of the term before ends; the step, and the member that is to stop; seconds since the last
         evidence that this cluster is the primary one; its server has run as the primary during the step, which is so many
         seconds old; the last cycle tried to store the record; the partner is declared lost; the last timeline left behind
+        [pooler]: its hosts have HAProxy and PgBouncer from `setup`
 heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keeps 0/90]  [work_mem 8MB]
         the partner's term, and seconds since it was last and first heard; the partner has stopped; from where it keeps WAL;
         one of its settings
@@ -15,6 +16,7 @@ from pgctl.model import settings
 from pgctl.model.partner import Contact, Report
 from pgctl.model.values import pair as pair_setting
 from pgctl.model.values.pair import Address, Pair, Step, Term
+from pgctl.model.values.proxy import Proxy
 from pgctl.pair.rules import following
 from pgctl.pair.rules.protocol import Progress
 from pgctl.pair.rules.table import Write
@@ -48,6 +50,8 @@ def pair(draft, words):
         config["postgresql"] = {"backup_repository": "/backups"}
     read = settings.read(config)[0]
     changed = draft.cluster.settings._replace(pair=record, standby_cluster=read.standby_cluster, postgresql=read.postgresql)
+    if words.flag("pooler"):
+        changed = changed._replace(proxy=Proxy(pooler=True))
     draft.cluster = draft.cluster._replace(config=config, settings=changed)
 
 

@@ -356,6 +356,12 @@ def test_clients_of_poolers_wait_from_right_before_the_stop_of_a_primary(runner:
     assert not paused or calls.index("checkpoint") + 1 == calls.index("pause poolers") == calls.index("stop fast") - 1
 
 
+def test_poolers_behind_a_proxy_that_waits_are_resumed_right_after_the_stop(runner: JobRunner) -> None:
+    runner.server.named_poolers = (Pooler("192.0.2.20"),)
+    assert runner.outcome(Stop(handover=True, resume_poolers=True)).ok
+    assert eventually(lambda: runner.server.calls[-3:] == ["pause poolers", "stop fast", "resume 192.0.2.20:6432"])
+
+
 def test_clients_go_on_when_the_primary_does(runner: JobRunner) -> None:
     runner.server.phase, runner.server.named_poolers = Phase.PRIMARY, (Pooler("192.0.2.20"),)
     runner.server.fails["stop fast"] = [ServerError("it does not stop")]

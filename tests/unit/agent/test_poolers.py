@@ -107,3 +107,26 @@ def test_a_pooler_that_cannot_be_resumed_is_a_failure_until_it_is(server: FakeSe
     assert eventually(lambda: [quote.message for quote in server.failures.standing()] == ["login refused"])
     server.resume_pooler = lambda pooler: None
     assert eventually(lambda: not server.failures.standing())
+
+
+@pytest.mark.parametrize("role", ["standby_leader", "replica", "primary"])
+def test_a_pooler_that_misses_the_resume_ahead_is_resumed_after_the_start(server, worker, role):
+    server.fails[RESUMED] = [ServerError("no answer")]
+    worker.pause(lambda: True)
+    worker.resume_ahead()
+    assert eventually(lambda: server.calls == ["pause poolers", RESUMED])
+    worker.tell("on_start", role)
+    assert eventually(lambda: server.calls == ["pause poolers", RESUMED, RESUMED])
+
+
+def test_a_resume_ahead_waits_for_the_balancers_and_outlasts_the_news_of_the_stop(server):
+    asked = []
+    dropped = threading.Event()
+    worker = PoolerWorker(server, lambda leads: asked.append(leads) or dropped.wait(PATIENCE))
+    worker.pause(lambda: True)
+    worker.resume_ahead()
+    assert eventually(lambda: asked == [False])
+    worker.tell("on_stop", "primary")
+    assert server.calls == ["pause poolers"]
+    dropped.set()
+    assert eventually(lambda: server.calls == ["pause poolers", RESUMED])

@@ -19,8 +19,6 @@ PROMOTE_WITHIN = 300.0
 
 def start_standby(steps: Steps, job: StartStandby) -> str:
     steps.poolers.leave()
-    if job.resume_poolers:
-        steps.poolers.resume()
     return steps.start_standby(job.conf, archive_first=job.archive_first)
 
 
@@ -95,6 +93,8 @@ def stop(steps: Steps, job: Stop) -> str:
             meanwhile=_ending_holdups(steps, job),
             patient=job.checkpoint and not job.firm,
         )
+    if job.resume_poolers:
+        steps.poolers.resume_ahead()
     return f"state={control.state!r}" if control else ""
 
 
