@@ -14,7 +14,7 @@ from enum import Enum, auto
 
 from pgctl.model import settings
 from pgctl.model.values import json_values, merge, secret_settings
-from pgctl.model.values.pair import OWN_SETTINGS, Pair, Step
+from pgctl.model.values.pair import OWN_SETTINGS, SLOT, Pair, Step
 from pgctl.primitives.errors import RequestRefused
 
 Document = Mapping[str, object]
@@ -57,10 +57,17 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
     if change is Change.UNPAIRING:
         if pair.step is not Step.SETTLED:
             raise _refusal("a change of roles is under way", "`pgctl status` names its next step.")
-        return wanted
+        return _without_slot_of_pair(wanted)
     document = {**role, **wanted} if change is Change.REPLACEMENT else wanted
     _check_owners(pair, stored, document)
     return {**document, "pair": stored["pair"]}  # `merge.same` takes "1" for 1
+
+
+def _without_slot_of_pair(document: Document) -> Document:
+    """That slot ends with the pair. A standby cluster that still asked for it could never connect again."""
+    if json_values.fields(document.get("standby_cluster")).get("primary_slot_name") != SLOT:
+        return document
+    return merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})[0]
 
 
 def _check_owners(pair: Pair, stored: Document, wanted: Document) -> None:

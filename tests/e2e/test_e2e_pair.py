@@ -128,6 +128,15 @@ def test_settings_follow_and_the_same_command_switches_back(pair: tuple[Cluster,
     left = [json.loads(each.raw_get("config")).keys() & {"pair", "notify", "standby_cluster"} for each in (standby, main)]
     assert left == [{"notify"}, {"standby_cluster"}]
 
+    # The cluster that stays a standby cluster connects again after the pair's slot is gone.
+    def has_dropped_slot():
+        standby.query("dr1", "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots")
+        return not standby.query("dr1", "SELECT slot_name FROM pg_replication_slots")
+
+    standby.wait("the slot is dropped", has_dropped_slot)
+    tell(standby, "unpaired")
+    main.wait("it still follows", lambda: "unpaired" in rows(main))
+
 
 @pytest.mark.slow
 def test_clusters_without_a_pair_exchange_their_roles_by_two_commands(tmp_path: Path) -> None:
