@@ -63,6 +63,12 @@ def test_an_operator_changes_the_other_keys(stored, patch):
     assert patched(stored, patch) == merge.patch_settings(stored, patch)[0]
 
 
+@pytest.mark.parametrize(("slot", "kept"), [("pgctl_standby_cluster", {}), ("own", {"primary_slot_name": "own"})])
+def test_the_slot_of_a_pair_ends_with_the_pair(slot, kept):
+    stored = {**STANDBY, "standby_cluster": {"host": "db1", "primary_slot_name": slot}}
+    assert patched(stored, {"pair": None}) == {**ALONE, "standby_cluster": {"host": "db1", **kept}}
+
+
 def test_only_the_loop_writes_without_asking_for_the_owners():
     """Its documents are the protocol's, have passed `permitted`, or fill an empty DCS."""
     unchecked = re.compile(r"(?<!cluster_documents)\.write_config\(")
