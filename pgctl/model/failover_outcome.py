@@ -70,8 +70,11 @@ class Outcome(NamedTuple):
 
 
 def if_leader_fails(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Outcome:
-    """Returns the outcome for a caller that has asked the members. Promises to the leader end with its lease."""
-    election = elections.of_answers(cluster, statuses)._replace(promises_over=cluster.leader is not None)
+    """Returns the outcome for a caller that has asked the members.
+
+    Promises to a leader in failsafe mode end within a ttl of its failure, whether or not it still has the leader lock.
+    """
+    election = elections.of_answers(cluster, statuses)._replace(promises_over=True)
     return outcome(election, elections.candidates(cluster, statuses))
 
 

@@ -144,3 +144,9 @@ def test_a_server_that_cannot_be_queried_says_nothing_about_streaming():
     assert pictures.draw(hung).members["b"].streams is None
     reading = reporting(read(PAIR), "b", replication_state=None)
     assert reporting(reading, "a", state="unknown", wal=None, replication=None).picture.members["b"].streams is None
+
+
+def test_promises_that_end_with_the_leader_do_not_make_a_failover_impossible():
+    """The keys do not show promises, so a caller that cannot ask the standbys would say otherwise."""
+    reading = reporting(read(WITHOUT_A), "bc", failsafe_mode_is_active=True)
+    assert failover_forecast.failover(reading).candidates == ("b", "c")
