@@ -1,6 +1,6 @@
 """This module says which members are out of service. It imports little, because `pgctl list` needs it in a pipe."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.model import membership, states
 from pgctl.model.member import Member, State
@@ -8,10 +8,15 @@ from pgctl.model.picture import MemberPicture, Picture, Source
 from pgctl.primitives.units import show_bytes
 
 
-def problems(picture: Picture) -> tuple[str, ...]:
+def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]:
     """Returns a sentence for each problem of a member, and for a DCS that refuses writes. What is unknown is no problem."""
-    of_members = (problem for found in problems_by_member(picture).values() for problem in found)
+    of_members = (problem for name, found in problems_by_member(picture).items() if name not in excused for problem in found)
     return (*(f"{alarm.problem}, so no failover is possible" for alarm in picture.cluster.alarms), *of_members)
+
+
+def may_be_absent(picture: Picture, now: float) -> set[str]:
+    """Returns the drained standbys whose announced time has not run out. `now` is in seconds since 1970."""
+    return {name for name, drain in picture.cluster.drains.items() if now < drain.until and name != picture.last_leader}
 
 
 def problems_by_member(picture: Picture) -> Mapping[str, Sequence[str]]:

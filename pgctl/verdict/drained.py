@@ -8,6 +8,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Tags
 from pgctl.primitives.units import show_moment
+from pgctl.verdict import availability
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
@@ -17,8 +18,7 @@ OF_ABSENCE = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "repl
 
 def may_be_absent(reading: Reading) -> set[str]:
     """Returns the drained standbys whose announced time has not run out."""
-    marks = reading.known.drains.items() if reading.known else ()
-    return {name for name, drain in marks if reading.now.timestamp() < drain.until and name != reading.last_leader}
+    return availability.may_be_absent(reading.picture, reading.now.timestamp())
 
 
 def is_expected(reading: Reading, check: str, finding: Finding) -> bool:

@@ -2,7 +2,6 @@
 
 import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import chain
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
@@ -34,7 +33,7 @@ class ClusterRow(NamedTuple):
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
-def row(picture: Picture, problems: Sequence[str] | None = None) -> ClusterRow:
+def row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
     """Summarizes a cluster. `problems` are those of its verdict, if its members were asked."""
     cluster = picture.cluster
     troubled = availability.problems_by_member(picture)
@@ -49,7 +48,7 @@ def row(picture: Picture, problems: Sequence[str] | None = None) -> ClusterRow:
         (leader and leader.timeline) or recorded_timeline,
         max((cluster_view.receive_lag(cluster, shown) for shown in picture.members.values()), default=0),
         cluster.settings.pause,
-        tuple(chain(*troubled.values()) if problems is None else problems),
+        tuple(problems),
         tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
         membership.is_leading(leader) and cluster.leader_name in seen,
     )

@@ -19,6 +19,7 @@ from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.picture import Picture
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.verdict import availability
 
 if TYPE_CHECKING:
     from pgctl.cli.views.namespace import ClusterRow
@@ -74,7 +75,8 @@ def show(
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
     for_people, stamp = watch.for_people(context), _now(context) if timestamp else ""
-    render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people)
+    now = context.clock.wall()
+    render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people, now=now)
     try:
         clusters = read_clusters(context, names, journal=check or watch.on_terminal(context))
     except StoreUnreachable as error:
@@ -143,7 +145,9 @@ def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[
             yield namespace.unread_row(*entry)
         else:
             context.warn(*entry.warnings)
-            yield namespace.row(pictures.draw(entry.cluster))
+            picture = pictures.draw(entry.cluster)
+            excused = availability.may_be_absent(picture, context.clock.wall())
+            yield namespace.row(picture, availability.problems(picture, excused))
 
 
 def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
