@@ -38,15 +38,16 @@ def crashes(reading: Reading) -> Iterator[Finding]:
         yield _crashes_follow_primary(reading, series)
     for answer in reading.answers:
         said = answer.report.errors_about(Subject.CRASH)
-        if answer.name not in explained and any(error.times >= REPEATED_CRASHES for error in said):
+        is_logged = any(error.times >= REPEATED_CRASHES for error in said)
+        is_counted = series.get(answer.name, 0) >= REPEATED_CRASHES  # the agent may be unable to read the log
+        if answer.name not in explained and (is_logged or is_counted):
             remedy = (
                 "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
                 "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
             )
             cause, follows = error_messages.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
-            yield Finding(
-                f"the server of {answer.name} keeps crashing", "its log says so", remedy, answer.name, None, cause, follows
-            )
+            evidence = "its log says so" if is_logged else f"its agent has counted {series[answer.name]} crashes"
+            yield Finding(f"the server of {answer.name} keeps crashing", evidence, remedy, answer.name, None, cause, follows)
 
 
 def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Finding:

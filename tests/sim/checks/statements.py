@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from pgctl.model.server import Phase
+from pgctl.verdict.observed import REPEATED_CRASHES
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import DRAIN, Mode
 from tests.sim.postgres_model import RECORD
@@ -269,8 +270,9 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     if any(act.at <= asked.at <= act.until + 2 * age for act in drains):
         return False
     ends = (end for end in record.events if isinstance(end, WritesEnded) and end.at <= asked.at)
-    if len({end.member for end in ends if end.how == "started over"}) > 1:
-        return False  # crashes have followed the primary, which is reported for minutes
+    crashed = [end.member for end in ends if end.how == "started over"]
+    if len(set(crashed)) > 1 or len(crashed) >= REPEATED_CRASHES:
+        return False  # crashes have followed the primary, or have recurred, which is reported for minutes
     is_calm = not truth.is_paused and not is_reconfigured and _is_steady(truth) and all(truth.etcd.values())
     standbys = {name for name in truth.members if not _is_leader(truth, name)}
     has_candidate = bool(standbys - record.nofailover - record.nosync)

@@ -8,7 +8,8 @@ from pgctl.model.member import BackendCrashes
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.verdict import judge
-from tests.unit.verdict.readings import healthy, read
+from tests.unit.agent import site
+from tests.unit.verdict.readings import NOW, healthy, read
 
 SLOT = "the slots that are not copied to c (feed)"
 
@@ -36,3 +37,9 @@ def test_a_query_is_suspected_while_crashes_follow_the_primary(ages, is_reported
     verdict = judge.judge(read(cluster._replace(members=members)))
     assert ("a query is the likely cause" in verdict.summary) is is_reported
     assert ("4 times (2 on a, 2 on b)" in str(verdict.risks)) is is_reported
+
+
+@pytest.mark.parametrize(("times", "level"), [(2, "healthy"), (3, "degraded")])
+def test_a_primary_that_keeps_crashing_is_reported_without_its_log(times, level):
+    cluster = site.changed(healthy(), "a", backend_crashes=BackendCrashes(times, NOW.timestamp()))
+    assert judge.judge(read(cluster)).level == level
