@@ -42,10 +42,17 @@ def promoted_from_sync(record: Record) -> Seen:
     for event in record.events:
         if not isinstance(event, KeySet) or event.holder is None or event.phase != "standby" or not event.sync.active:
             continue
-        if event.sync.lists(event.holder) or any(map(event.sync.is_standby, event.contains & record.nofailover)):
+        sources = event.contains & _ineligible(record, event.at)
+        if event.sync.lists(event.holder) or any(map(event.sync.is_standby, sources)):
             yield HELD
         elif event.named != event.holder:
             yield f"at {event.at:.3f} {event.holder} takes the key, and is not in {event.sync}"
+
+
+def _ineligible(record: Record, at: float) -> frozenset[str]:
+    """The members that may not be promoted at that time, although their WAL is sound: by a tag, or by a fault."""
+    faults = (act for act in record.events if isinstance(act, ActBegan) and act.kind in KEEP_FROM_PROMOTION)
+    return record.nofailover | {act.member for act in faults if act.at < at < act.until + NOTICED_WITHIN}
 
 
 def listed_confirm(record: Record) -> Seen:
@@ -126,6 +133,10 @@ def taken_over(record: Record) -> Seen:
             yield HELD if promoted else f"{lost.member} is lost at {lost.at:.3f}, and nobody is promoted by {until:.3f}"
 
 
+KEEP_FROM_PROMOTION = frozenset({STALL, "watchdog fails", "cut store"})
+"""The member's replay hangs, it lacks the watchdog that it requires, or it cannot reach the DCS."""
+NOTICED_WITHIN = 12.0
+"""Seconds after the end of such a fault in which the member may still report it: the longest cycle."""
 TAKEN_OVER_WITHIN = 60.0
 """Seconds: the longest lease, a boot, the race, and a slow start and promotion."""
 REPLACED_WITHIN = 12.0
