@@ -65,6 +65,16 @@ def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> Non
     finds(Cause.SESSIONS, '"missing"')
 
 
+def test_the_agent_stays_out_of_pg_stat_statements_and_so_never_waits_for_its_lock(tmp_path: Path, pg_bindir: Path) -> None:
+    section = {**SECTION, "parameters": {**PARAMETERS, "shared_preload_libraries": "pg_stat_statements"}}
+    with member(tmp_path, "alpha", pg_bindir) as alpha:
+        alpha.bootstrap(postgresql=section).sql("CREATE EXTENSION pg_stat_statements SCHEMA public")
+        with session(alpha) as client:
+            client.cursor().execute("SELECT now()")
+        assert alpha.look().lsn
+        assert alpha.sql("SELECT query FROM public.pg_stat_statements WHERE query LIKE '%SELECT%'") == [("SELECT now()",)]
+
+
 @pytest.mark.slow
 def test_a_probe_writes_no_wal(alpha: Member) -> None:
     instance, postmaster = alpha.server.configured(), alpha.look().postmaster
