@@ -14,7 +14,7 @@ _SETTINGS = {
 _OF_SUPERUSER = {"event_triggers": "off", "pg_stat_statements.track": "none"}
 """A login trigger must not fire: it may write, or fail on a standby. Only the options of the login come early enough.
 
-Every statement that pg_stat_statements tracks waits while that rewrites its file of query texts, which can take many seconds.
+Every statement that pg_stat_statements tracks waits while that rewrites its file of query texts, which can take seconds.
 """
 _SINCE = {"idle_session_timeout": 14, "transaction_timeout": 17, "event_triggers": 17}
 """Setting → the first major version that has it. An earlier one refuses a login that names it."""
