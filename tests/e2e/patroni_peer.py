@@ -13,13 +13,19 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
+import pytest
 import urllib3
 import yaml
 
 from pgctl.cli.demo import plan as plans
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.cluster import Cluster as State
+from pgctl.primitives.units import Seconds
 from tests import process
+from tests.contract.certificates import Authority
 from tests.e2e import cluster as clusters
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import PATIENCE, Cluster
+from tests.e2e.editing import edit, section
 from tests.e2e.served import Outside
 
 PATRONI, PGCTL = "patroni", "pgctl"
@@ -33,6 +39,20 @@ START = 120.0
 def program() -> str:
     """The `patroni` to test with, from PGCTL_PATRONI or PATH; nothing when there is none."""
     return shutil.which(os.environ.get("PGCTL_PATRONI") or "patroni") or ""
+
+
+def program_of(series: str) -> str:
+    """Returns the `patroni` that scripts/develop/peer.sh has installed in the cache, which is in PATH."""
+    if series == "4":
+        return program()
+    places = (Path(directory, f"patroni-{series}/bin/patroni") for directory in os.get_exec_path())
+    return next((str(place) for place in places if os.access(place, os.X_OK)), "")
+
+
+def use_release(series: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Has the test's clusters run that series of Patroni, or skips the test."""
+    found = program_of(series) or pytest.skip(f"needs Patroni: scripts/develop/peer.sh {series}")
+    monkeypatch.setenv("PGCTL_PATRONI", found)
 
 
 def why_not() -> str:
@@ -155,3 +175,35 @@ class MixedCluster(Cluster):
     def document(self, key: str) -> Any:
         """A key's document as JSON value."""
         return json.loads(self.raw_get(key) or "null")
+
+
+class PatroniCluster(MixedCluster):
+    """Nothing of pgctl runs on its members."""
+
+    def read(self) -> State:
+        """Has patience, because etcd's v2 API hashes the password for each request."""
+        return ClusterStore(self._raw(), self.plan.scope).read(budget=Seconds(PATIENCE))
+
+    def _healthy(self, wanted: frozenset[str]) -> bool:
+        """Asks the primary, because the keys of Patroni 3.0 do not say who streams."""
+        state = self.read()
+        if state.leader_member is None or not self.writable(state.leader_name):
+            return False
+        timeline = state.leader_member.timeline
+        running = {each.name for each in state.members if each.state == "running" and timeline and each.timeline == timeline}
+        senders = self.query(state.leader_name, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
+        return wanted <= running & {state.leader_name, *(name for (name,) in senders)}
+
+    def use_tls(self, authority: Authority) -> None:
+        """Has the REST API ask every client for a certificate."""
+        cert, key = authority.issue("rest", "/CN=rest")
+        files = {"certfile": cert, "keyfile": key}
+        of_server = {**files, "cafile": authority.cacert, "verify_client": "required"}
+        of_client = {**files, "cacert": authority.cacert}
+        for name in self.names:
+            edit(self.plan, name, lambda document: section(document, "ctl").update(of_client))
+            edit(self.plan, name, lambda document: section(document, "restapi").update(of_server))
+        document = yaml.safe_load(Path(self.plan.ctl_file).read_text())
+        document["ctl"].update(of_client)
+        del document["restapi"]
+        Path(self.plan.ctl_file).write_text(yaml.safe_dump(document))

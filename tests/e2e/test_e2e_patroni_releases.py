@@ -4,22 +4,13 @@ Nothing of pgctl runs on the members. What a command shows or claims is compared
 """
 
 import json
-import os
 from collections.abc import Iterator
 from itertools import product
-from pathlib import Path
 
 import pytest
-import yaml
 
-from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.cluster import Cluster as State
-from pgctl.primitives.units import Seconds
 from tests.contract.certificates import Authority
-from tests.e2e import patroni_peer
-from tests.e2e.cluster import PATIENCE
-from tests.e2e.editing import edit, section
-from tests.e2e.patroni_peer import PATRONI, MixedCluster
+from tests.e2e.patroni_peer import PATRONI, PatroniCluster, use_release
 from tests.e2e.secured_dcs import secured
 from tests.e2e.served import outside
 
@@ -35,50 +26,10 @@ MATRIX = [
 ]
 
 
-def program_of(series: str) -> str:
-    """Returns the `patroni` that scripts/develop/peer.sh has installed in the cache, which is in PATH."""
-    if series == "4":
-        return patroni_peer.program()
-    places = (Path(directory, f"patroni-{series}/bin/patroni") for directory in os.get_exec_path())
-    return next((str(place) for place in places if os.access(place, os.X_OK)), "")
-
-
-class PatroniCluster(MixedCluster):
-    def read(self) -> State:
-        """Has patience, because etcd's v2 API hashes the password for each request."""
-        return ClusterStore(self._raw(), self.plan.scope).read(budget=Seconds(PATIENCE))
-
-    def _healthy(self, wanted: frozenset[str]) -> bool:
-        """Asks the primary, because the keys of Patroni 3.0 do not say who streams."""
-        state = self.read()
-        if state.leader_member is None or not self.writable(state.leader_name):
-            return False
-        timeline = state.leader_member.timeline
-        running = {each.name for each in state.members if each.state == "running" and timeline and each.timeline == timeline}
-        senders = self.query(state.leader_name, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
-        return wanted <= running & {state.leader_name, *(name for (name,) in senders)}
-
-    def use_tls(self, authority: Authority) -> None:
-        """Has the REST API ask every client for a certificate."""
-        cert, key = authority.issue("rest", "/CN=rest")
-        files = {"certfile": cert, "keyfile": key}
-        of_server = {**files, "cafile": authority.cacert, "verify_client": "required"}
-        of_client = {**files, "cacert": authority.cacert}
-        for name in self.names:
-            edit(self.plan, name, lambda document: section(document, "ctl").update(of_client))
-            edit(self.plan, name, lambda document: section(document, "restapi").update(of_server))
-        document = yaml.safe_load(Path(self.plan.ctl_file).read_text())
-        document["ctl"].update(of_client)
-        del document["restapi"]
-        Path(self.plan.ctl_file).write_text(yaml.safe_dump(document))
-
-
 @pytest.fixture(params=MATRIX)
 def patroni(request, tmp_path, monkeypatch) -> Iterator[PatroniCluster]:
     series, kind = request.param
-    monkeypatch.setenv(
-        "PGCTL_PATRONI", program_of(series) or pytest.skip(f"needs Patroni: scripts/develop/peer.sh {series}")
-    )
+    use_release(series, monkeypatch)
     is_secured = request.param in SECURED
     authority = Authority(tmp_path / "ca")
     with secured(tmp_path / "dcs", kind, authority) if is_secured else outside(tmp_path / "dcs", kind, "", {}) as dcs:
