@@ -97,6 +97,8 @@ class Plan:
     """The agents act as if clients found the primary through Consul's catalog."""
     questions: int = 0
     """So often during the acts, and then once at the end, all commands are run from a drawn place and judged."""
+    patroni: tuple[tuple[str, str], ...] = ()
+    """To the command line, each of these members is Patroni of that version (`patroni_model.VERSIONS`)."""
 
     @property
     def rows(self) -> list[modes.Row]:

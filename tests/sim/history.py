@@ -15,6 +15,7 @@ from tests.sim.faults import Injector
 from tests.sim.generators import SPAN, Plan
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation, Node
+from tests.sim.patroni_member import Patroni
 from tests.sim.reachability import Reachability
 from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSet, SyncSet, WritesBegan
 from tests.sim.record_agents import ConfigSet, InitializeSet
@@ -121,6 +122,8 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         nodes[name].server.version = max(row.version for row in plan.rows)
         nodes[name].server.can_rewind = plan.rewinds
         nodes[name].server.boasts = 1000 if mutation.reports_ahead else 0
+    for name, version in plan.patroni:
+        nodes[name].patroni = Patroni(nodes[name], version)
     first = plan.first or plan.members[world.seed % len(plan.members)]
     for node in nodes.values():
         world.at(0.0 if plan.bootstrap_acts or node.name == first else HEAD_START, node.start_agent)

@@ -7,6 +7,7 @@ import errno
 from collections.abc import Mapping
 from dataclasses import replace
 from email.utils import formatdate
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -22,7 +23,7 @@ from pgctl.config.sections import CtlSection, RestSection
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Response
 from pgctl.rest.client import MemberClient
-from tests.sim import scheduler
+from tests.sim import patroni_api, scheduler
 from tests.sim.scheduler import Event
 
 ONE_WAY = (0.001, 0.02)
@@ -90,12 +91,13 @@ class Http:
             scheduler.sleep(world.random.uniform(*ONE_WAY))
             raise NotSent("the connection was refused") from ConnectionRefusedError()
         agent, responses, answered = other.agent, [], Event()
+        answer = partial(patroni_api.serve, other.patroni) if other.patroni and own is None else agent.rest.serve
 
         def serve() -> None:
             scheduler.sleep(way)
             if not world.reaches(self._sender, other.name):
                 return
-            response = agent.rest.serve(method, f"{parts.path}?{parts.query}", body, self._sender)
+            response = answer(method, f"{parts.path}?{parts.query}", body, self._sender)
             lost = own is not None and own.lose_replies and method != "GET" and world.random.random() < own.lose_replies
             if not lost and world.reaches(other.name, self._sender):
                 responses.append(response)

@@ -15,6 +15,7 @@ from tests.sim import stored
 from tests.sim.agent import Agent, PromiseFile
 from tests.sim.fence_model import FenceProcess
 from tests.sim.host_clock import TOLERATED, HostClock
+from tests.sim.patroni_member import Patroni
 from tests.sim.postgres_model import Server
 from tests.sim.record import (
     GuardsReleased,
@@ -70,6 +71,8 @@ class Node:
         self.device, self.mark, self.watchdog_mode = DeviceModel(self), MarkModel(), "off"
         self.promise_file = PromiseFile(self)
         self.agent: Agent | None = None
+        self.patroni: Patroni | None = None
+        """The command line meets this in place of the agent."""
         self.scope = "sim"
         self.lives = 0
         """How many agents have started here."""

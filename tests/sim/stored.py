@@ -43,8 +43,12 @@ def paused(shared_store: SharedStore) -> bool:
     return config.get("pause") is True
 
 
+def read_settings(shared_store: SharedStore) -> settings.Settings:
+    return settings.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
+
+
 def ttl(shared_store: SharedStore) -> float:
-    return settings.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0].ttl
+    return read_settings(shared_store).ttl
 
 
 def revision(shared_store: SharedStore, key: str) -> int:
