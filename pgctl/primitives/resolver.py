@@ -1,7 +1,8 @@
 """Resolves host names, and goes by their last addresses while DNS does not answer.
 
-Every lookup asks DNS, so a changed address is used at once. Only an answer that the name does not exist ends what is known
-of it. Source: getaddrinfo(3).
+Every lookup asks DNS, so a changed address is used at once. No error ends what is known of a name, because none proves that
+the name is gone: the last source in nsswitch.conf decides it, and after `dns myhostname` a timeout is EAI_NONAME too.
+Source: getaddrinfo(3), nsswitch.conf(5).
 """
 
 import errno
@@ -58,12 +59,10 @@ class Resolver:
     def _ask(self, host: str) -> tuple[str, ...]:
         try:
             places = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
-        except OSError as error:
-            if error.errno in (socket.EAI_NONAME, socket.EAI_NODATA):
-                self._known.pop(host, None)
-            elif host not in self._silent and (last := self._known.get(host)):
+        except OSError:
+            if host not in self._silent and (last := self._known.get(host)):
                 self._silent.add(host)
-                log.warning('DNS does not answer for "%s": its last address is used  address=%s', host, ",".join(last))
+                log.warning('DNS gives no address for "%s": its last one is used  address=%s', host, ",".join(last))
             raise
         found = self._known[host] = tuple(dict.fromkeys(_text(place[4]) for place in places))
         self._overdue.discard(host)

@@ -1,4 +1,4 @@
-"""What is known of a name outlives a DNS that is silent, and nothing else."""
+"""What is known of a name outlives every error of DNS, but no new answer."""
 
 import socket
 
@@ -22,7 +22,7 @@ def test_new_connections_are_made_while_dns_is_silent_and_the_log_says_so(fake_d
         assert [Http().request("GET", url, timeout=PATIENCE).text for _ in range(3)] == ["ok"] * 3
         assert eventually(lambda: fake_dns.asked == 2)
         fake_dns.gives_up.set()
-        assert eventually(lambda: f'DNS does not answer for "{fake_dns.name}"' in caplog.text)
+        assert eventually(lambda: f'DNS gives no address for "{fake_dns.name}"' in caplog.text)
         assert Http().request("GET", url, timeout=PATIENCE).text == "ok"
 
 
@@ -37,9 +37,18 @@ def test_an_answer_replaces_what_was_known(fake_dns: Dns, monkeypatch: pytest.Mo
     assert resolver.addresses(fake_dns.name) == ("127.0.0.1",)
     fake_dns.addresses = ["127.0.0.3"]
     assert resolver.addresses(fake_dns.name) == ("127.0.0.3",)
+
+
+def test_the_last_address_outlives_the_error_that_there_is_no_such_name(fake_dns: Dns, monkeypatch) -> None:
+    """That is how glibc reports a timeout if another source follows `dns` in nsswitch.conf."""
+    monkeypatch.setattr(resolver, "_PATIENCE", PATIENCE)
     fake_dns.addresses = []
     with pytest.raises(socket.gaierror):
         resolver.addresses(fake_dns.name)
+    fake_dns.addresses = ["127.0.0.3"]
+    assert resolver.addresses(fake_dns.name) == ("127.0.0.3",)
+    fake_dns.addresses = []
+    assert [resolver.addresses(fake_dns.name) for _ in range(2)] == [("127.0.0.3",)] * 2
 
 
 def test_a_port_is_probed_at_the_last_address(fake_dns: Dns) -> None:
