@@ -138,11 +138,11 @@ class Member:
             CLOCK.sleep(Seconds(0.02))
         return state
 
-    def sql(self, statement: str) -> list[Row]:
+    def sql(self, statement: str, database: str = "") -> list[Row]:
         """Runs a statement as superuser."""
         options = pg_options.merge(self.section.local, DYNAMIC)
         instance = Instance(self.section, "test", self.name, CLOCK, {}, options=options)
-        with connection.local(instance, "test", soon()) as conn:
+        with connection.local(instance, "test", soon(), database=database) as conn:
             return conn.rows(statement, None, soon())
 
     def primary_conf(self, **changes: object) -> ServerConfig:

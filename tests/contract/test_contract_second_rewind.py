@@ -31,6 +31,8 @@ def test_nothing_of_the_first_source_remains(tmp_path, pg_bindir, monkeypatch):
         alpha.bootstrap().sql("CREATE TABLE public.t WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 1000) n")
         alpha.sql("CREATE TABLE public.u WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 1000) n")
         alpha.sql("VACUUM FREEZE public.t, public.u")
+        alpha.sql("CREATE DATABASE kept")
+        ((kept,),) = alpha.sql("SELECT oid FROM pg_database WHERE datname = 'kept'")
         gamma.clone_of(beta.clone_of(alpha))
         alpha.sql("CHECKPOINT")
         alpha.sql("SELECT pg_switch_wal()")
@@ -43,14 +45,16 @@ def test_nothing_of_the_first_source_remains(tmp_path, pg_bindir, monkeypatch):
         beta.sql("CHECKPOINT")
         ((path,),) = alpha.sql("SELECT pg_relation_filepath('public.t')")
         alpha.sql("DROP TABLE public.u")
+        alpha.sql("DROP DATABASE kept")
         stop_fast(alpha)
         os.truncate(data_dir / path, 8192)  # as VACUUM may
 
         with monkeypatch.context() as patch, pytest.raises(ServerError, match="interrupted"):
             patch.setattr(rewinding, "unmark", interrupt)
             alpha.server.rewind(beta.upstream(), alpha.standby_conf(beta))
-        for copied in (*data_dir.glob("pg_wal/0*"), *data_dir.glob("*.conf")):  # as before pg_rewind fetches them
-            os.truncate(copied, 0)
+        for pattern in ("pg_wal/0*", "*.conf", f"base/{kept}/*"):
+            for copied in data_dir.glob(pattern):
+                os.truncate(copied, 0)  # as before pg_rewind fetches it
 
         shares_more_wal = TimelineHistory(3, (Switch(1, 1 << 40),))
         assert rewind_undo.parting(data_dir, shares_more_wal) is Parting.HALF_REWOUND
@@ -61,4 +65,5 @@ def test_nothing_of_the_first_source_remains(tmp_path, pg_bindir, monkeypatch):
         assert alpha.caught_up(gamma)
         untouched = "SELECT count(*) FROM public.{} WHERE xmax = '0'"
         assert [alpha.sql(untouched.format(table)) for table in "tu"] == [[(1000,)]] * 2
+        assert alpha.sql("SELECT current_database()", database="kept") == [("kept",)]
         assert not rewinding.undo_directory(data_dir).exists()

@@ -67,6 +67,7 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     postmasters.end_orphans(instance)
     postmasters.remove_empty_locks(instance)
     permissions.restrict(instance)
+    rewind_undo.complete_version_files(instance.data_dir)
     is_untouched = not rewinding.cut_short(instance.data_dir)  # otherwise pg_wal has parts of another server's files
     if is_untouched:
         archive.archive_ready_segments(instance)

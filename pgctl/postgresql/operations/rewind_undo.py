@@ -1,6 +1,6 @@
 """Keeps what is needed to repeat an interrupted pg_rewind, also from a later primary.
 
-pg_rewind changes the data in four ways, and none of them outlasts `undo` and a second run:
+pg_rewind changes the data in five ways, and none of them outlasts this module and a second run:
 
 * It empties or removes the WAL here, by which it finds the changed blocks, and it replaces pg_control. `undo` puts that
   file and the WAL since the fork back. The next source has the WAL before the fork.
@@ -8,6 +8,7 @@ pg_rewind changes the data in four ways, and none of them outlasts `undo` and a 
   again, unless its source shares more WAL with these data. Such a source is refused.
 * It adds relation files and extends them. The second run would keep those blocks, although they may have changes that its
   source never received. `undo` removes them, by the files' former sizes.
+* It adds the PG_VERSION of a database that is missing here, but never overwrites one. `complete_version_files` does.
 * It shortens or removes relation files, and replaces all other files. The second run copies these anyway.
 
 Source: PostgreSQL 15, pg_rewind's filemap.c (decide_file_action) and libpq_source.c.
@@ -44,6 +45,7 @@ _MAIN_FORK = r"\d+(\.\d+)?"
 _ORIGIN = "origin.json"
 _SIZES = "sizes"
 _CONTROL = "pg_control"
+_VERSION = "PG_VERSION"
 
 
 class _Origin(NamedTuple):
@@ -102,6 +104,19 @@ def undo(instance: Instance, source: Upstream) -> None:
         _write_record(data_dir, origin._replace(fork=fork))
 
 
+def complete_version_files(data_dir: Path) -> None:
+    """Rewrites each database's PG_VERSION that an interrupted rewind has left incomplete. Raises ServerError.
+
+    That needs nothing from `prepare`, because all of them equal the data directory's own, which pg_rewind never touches.
+    """
+    with files.writing(data_dir):
+        content = (data_dir / _VERSION).read_bytes()
+        for directory in _relation_directories(data_dir):
+            path = directory / _VERSION
+            if path.exists() and path.read_bytes() != content:
+                files.write(path, content)
+
+
 def _history_of(instance: Instance, source: Upstream) -> TimelineHistory:
     try:
         return timeline_history.remote(instance, source, controldata.identifier(instance), instance.after(_ANSWER_WITHIN))
@@ -152,11 +167,16 @@ def _read_origin(data_dir: Path) -> _Origin | None:
     return origin if origin.timeline and origin.segment_size else None
 
 
+def _relation_directories(data_dir: Path) -> Iterator[Path]:
+    """Returns the directory of the shared relations, and that of each database in each tablespace."""
+    in_tablespaces = data_dir.glob(f"pg_tblspc/[0-9]*/PG_{files.known_major(data_dir)}_*/[0-9]*")
+    return filter(Path.is_dir, (data_dir / "global", *data_dir.glob("base/[0-9]*"), *in_tablespaces))
+
+
 def _relation_files(data_dir: Path) -> Iterator[tuple[str, int]]:
     """Yields the name and size of each file that pg_rewind copies by blocks. Raises OSError."""
-    in_tablespaces = data_dir.glob(f"pg_tblspc/[0-9]*/PG_{files.known_major(data_dir)}_*/[0-9]*")
     is_main_fork = re.compile(_MAIN_FORK).fullmatch
-    for directory in filter(Path.is_dir, (data_dir / "global", *data_dir.glob("base/[0-9]*"), *in_tablespaces)):
+    for directory in _relation_directories(data_dir):
         relative = directory.relative_to(data_dir)
         with os.scandir(directory) as entries:
             yield from ((f"{relative}/{entry.name}", entry.stat().st_size) for entry in entries if is_main_fork(entry.name))
