@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-EACH = ("footprint", "switchover", "pooler", "restart", "crash", "failover", "freeze", "stores", "upgrade")
+EACH = ("startup", "footprint", "switchover", "pooler", "restart", "crash", "failover", "freeze", "stores", "upgrade")
 
 
 def main() -> int:

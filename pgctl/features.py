@@ -42,6 +42,21 @@ def load_setup(module: str) -> Any:
     return importlib.import_module(f"pgctl.setup.cli.{module}")
 
 
+def command_rows(name: str = "COMMANDS") -> dict[str, tuple[str, str]]:
+    """Returns the rows of that name in the features' `cli.table`. A feature that is not installed has no commands.
+
+    Its other parts are not optional in this way: an agent must not decide without a feature's rules.
+    """
+    rows: dict[str, tuple[str, str]] = {}
+    for package in PACKAGES:
+        try:
+            rows |= getattr(importlib.import_module(f"{package}.cli.table"), name, {})
+        except ModuleNotFoundError as error:
+            if not (error.name or "").startswith(package):
+                raise
+    return rows
+
+
 def load(part: str, name: str) -> tuple[Any, ...]:
     """The value `name` in the module `part` of each feature that has it."""
     modules = (importlib.import_module(f"{package}.{part}") for package, parts in _PARTS.items() if part in parts)

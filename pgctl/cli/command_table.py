@@ -59,9 +59,10 @@ CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **TOOLS}
 
 def sections() -> dict[str, Commands]:
     """Returns the sections of --help, with the commands of the features."""
-    set_up: Commands = features.load_setup("table").SET_UP
-    more = {name: row for name, row in _of_features().items() if name not in set_up}
-    return {"Inspect": INSPECT, "Control": {**CONTROL, **more, **RARE_CONTROL}, "Set up": set_up, "Tools": TOOLS}
+    set_up = features.command_rows("SET_UP")
+    more = {name: row for name, row in features.command_rows().items() if name not in set_up}
+    titled = {"Inspect": INSPECT, "Control": {**CONTROL, **more, **RARE_CONTROL}, "Set up": set_up, "Tools": TOOLS}
+    return {title: commands for title, commands in titled.items() if commands}
 
 
 def all_commands() -> Commands:
@@ -69,13 +70,9 @@ def all_commands() -> Commands:
     return {name: row for section in sections().values() for name, row in section.items()}
 
 
-def _of_features() -> Commands:
-    return {name: row for table in features.load("cli.table", "COMMANDS") for name, row in table.items()}
-
-
 def load_command(name: str) -> click.Command | None:
     """Imports a command, or returns None if there is none of that name. A command of the core imports no feature."""
-    package, row = ("pgctl.cli.commands.", CORE[name]) if name in CORE else ("", _of_features().get(name))
+    package, row = ("pgctl.cli.commands.", CORE[name]) if name in CORE else ("", features.command_rows().get(name))
     if row is None:
         return None
     module, _, attribute = row[0].partition(":")

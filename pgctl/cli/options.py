@@ -1,6 +1,5 @@
 """Options and arguments that several commands share."""
 
-import math
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
@@ -13,37 +12,17 @@ from pgctl.cli import choices
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import Format
+from pgctl.cli.parameter_types import PATH
+from pgctl.cli.parameter_types import Duration as Duration
 from pgctl.config import privileges, text_files
 from pgctl.primitives.errors import PgctlError, UsageError
-from pgctl.primitives.units import parse_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
-PATH = click.Path(readable=False)
-"""Tab completes a file name for this type. It checks nothing, because the command may read the file as another user."""
-
 _ONLY_SHOW = frozenset({"status", "list", "topology", "history", "doctor", "explain", "show-config", "version"})
 """In these commands an empty value can do no harm, and stands for the default."""
 _MAY_BE_EMPTY = frozenset({"delimiter", "username", "dbname"})
 """An empty delimiter is a value, and libpq takes an empty user or database for the default."""
-
-
-class Duration(click.FloatRange):
-    """A number of seconds, which may also be written with units, as in `90s` or `5m`."""
-
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        try:
-            seconds = float(value)
-        except ValueError:
-            try:
-                seconds = parse_duration(value)
-            except ValueError as error:
-                self.fail(str(error), param, ctx)
-        if math.isnan(seconds):
-            self.fail(f'"{value}" is not a duration', param, ctx)
-        return super().convert(seconds, param, ctx)
 
 
 def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> None:

@@ -1,31 +1,50 @@
-"""The program: its global options, and how errors become messages and exit codes."""
+"""The program, with its global options.
 
-import errno
+`pgctl --help` and `pgctl <TAB>` need only the table of commands. So all else is imported once a command is named.
+"""
+
 import os
+import shutil
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 import pgctl
 from pgctl.cli.command_table import CORE, all_commands, load_command, sections
-from pgctl.cli.context import CommandContext
-from pgctl.cli.options import PATH, Duration
-from pgctl.cli.output import messages
-from pgctl.config import privileges
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.cli.parameter_types import PATH, Duration
+from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.primitives.spelling import did_you_mean
 
-_DISK_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+    from pgctl.cli.context import CommandContext
+
 _WIDEST_HELP, _NARROWEST_HELP = 100, 50
 
 
-def _new_context(called: str) -> CommandContext:
-    if called != "patronictl":
-        return CommandContext()
-    from pgctl.cli.patronictl import PatronictlContext
+class _Run:
+    """One run of the program. It stands in for the `CommandContext` until a command or an error needs that."""
 
-    return PatronictlContext()
+    def __init__(self, called: str) -> None:
+        self._called = called
+        self._context: CommandContext | None = None
+
+    def context(self) -> "CommandContext":
+        from pgctl.cli import invocation
+
+        self._context = self._context or invocation.new_context(self._called)
+        return self._context
+
+    def report(self, error: Exception, *, debug: bool) -> ExitCode:
+        from pgctl.cli import invocation
+
+        return invocation.report(error, self.context(), debug=debug)
+
+    def close(self) -> None:
+        if self._context is not None:
+            self._context.close()
 
 
 class Program(click.Group):
@@ -33,32 +52,15 @@ class Program(click.Group):
 
     def main(self, *args: Any, **extra: Any) -> Any:
         """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording."""
-        called = os.path.basename(extra.get("prog_name") or sys.argv[0])
-        context = _new_context(called)
+        run = _Run(os.path.basename(extra.get("prog_name") or sys.argv[0]))
         extra["standalone_mode"] = False
-        extra["terminal_width"] = max(min(messages.terminal_size().columns or 80, _WIDEST_HELP) - 2, _NARROWEST_HELP)
+        extra["terminal_width"] = max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - 2, _NARROWEST_HELP)
         try:
-            code = super().main(*args, obj=context, **extra)
-        except click.exceptions.NoArgsIsHelpError as error:
-            messages.write(sys.stderr, error.format_message().rstrip("\n") + "\n")
-            code = ExitCode.USAGE
-        except click.ClickException as error:
-            code = _usage(error)
-            context.print_failure(UsageError(error.format_message()))
-        except click.Abort:
-            code = _interrupted(context)
-        except PgctlError as error:
-            messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
-            context.print_failure(error)
-            code = error.exit_code
-        except OSError as error:
-            code = _output_failed(error) if error.errno in _DISK_FULL else _internal_error(error)
-        except Exception as error:
-            if "--debug" in (extra.get("args") or sys.argv[1:]):
-                raise
-            code = _internal_error(error)
+            code = super().main(*args, obj=run, **extra)
+        except Exception as error:  # noqa: BLE001 - also a bug becomes a message
+            code = run.report(error, debug="--debug" in (extra.get("args") or sys.argv[1:]))
         finally:
-            context.close()
+            run.close()
         sys.exit(int(code or 0))
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -74,6 +76,8 @@ class Program(click.Group):
         return list(all_commands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if isinstance(ctx.obj, _Run):
+            ctx.obj = ctx.obj.context()
         return load_command(cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
@@ -90,53 +94,13 @@ class Program(click.Group):
             with formatter.section(title):
                 formatter.write_dl([(name, summary) for name, (_, summary) in commands.items()])
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
+        """Offers commands and global options. It uses the table, where click would import each command."""
+        from click.shell_completion import CompletionItem
 
-def _usage(error: click.ClickException) -> ExitCode:
-    click_context = getattr(error, "ctx", None)
-    if isinstance(click_context, click.Context):
-        messages.write(sys.stderr, click_context.get_usage() + "\n")
-    message = error.format_message()
-    hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
-    messages.print_error(message[:1].lower() + message[1:].rstrip("."), hint=hint)
-    return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
-
-
-def _interrupted(context: CommandContext) -> ExitCode:
-    """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
-    messages.end_line()
-    if context.if_interrupted:
-        messages.print_error("interrupted halfway", hint=context.if_interrupted)
-        return ExitCode.FAILED
-    if not context.sent_requests:
-        messages.print_error("interrupted, and nothing was changed")
-        return ExitCode.FAILED
-    messages.print_error("interrupted")
-    for line in context.sent_requests:
-        messages.write_lines(sys.stderr, f"already requested, and carried out all the same: {line}")
-    if context.not_begun:
-        messages.write_lines(sys.stderr, f"not begun: {context.not_begun}")
-    if context.withdrawal:
-        messages.write_lines(sys.stderr, context.withdrawal)
-    return ExitCode.FAILED
-
-
-def _output_failed(error: OSError) -> ExitCode:
-    """Reports a full disk. Drops the buffered output, or the interpreter would fail again when it exits."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno() if sys.__stdout__ else 1)
-    messages.print_error(
-        "the output could not be written", detail=error.strerror or "", hint="Free disk space, or write it elsewhere."
-    )
-    return ExitCode.FAILED
-
-
-def _internal_error(error: Exception) -> ExitCode:
-    """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
-    messages.print_error(
-        f"this is a bug in pgctl ({type(error).__name__})",
-        detail=str(error),
-        hint="Run it again as `pgctl --debug ...` and report what it prints.",
-    )
-    return ExitCode.FAILED
+        rows = all_commands().items()
+        commands = [CompletionItem(name, help=summary) for name, (_, summary) in rows if name.startswith(incomplete)]
+        return commands + click.Command.shell_complete(self, ctx, incomplete)
 
 
 _SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST_HELP}

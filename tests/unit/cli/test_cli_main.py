@@ -1,6 +1,7 @@
 """Errors, exit codes and help: what everyone meets first."""
 
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -102,6 +103,33 @@ def test_list_does_not_load_what_only_other_commands_need(prod: FakeCluster) -> 
     ours = {"cli.target", "cli.views.events", "cli.views.namespace", "cli.views.without_store", "rest.client"}
     assert not loaded & {"click.shell_completion", "psycopg2", "tabulate", *(f"pgctl.{name}" for name in ours)}
     assert not [name for name in loaded if name.startswith(features.PACKAGES)]
+
+
+@pytest.mark.parametrize(
+    ("words", "variables"),
+    [(["--help"], {}), ([], {"_PGCTL_COMPLETE": "bash_complete", "COMP_WORDS": "pgctl ", "COMP_CWORD": "1"})],
+    ids=["help", "tab"],
+)
+def test_naming_the_commands_imports_none(words: list[str], variables: dict[str, str]) -> None:
+    code = "import atexit, sys; atexit.register(lambda: print(*sys.modules, file=sys.stderr)); sys.argv[0] = 'pgctl'"
+    command = [sys.executable, "-c", f"{code}; from pgctl.cli.main import main; main()", *words]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT, env=os.environ | variables)
+    assert set(command_table.all_commands()) <= set(done.stdout.replace(",", " ").split())
+    of_command_line = {name.partition(".cli.")[2] for name in done.stderr.split() if ".cli." in name}
+    assert of_command_line == {"main", "program", "command_table", "parameter_types", "table"}
+    assert not {"pgctl.model", "pgctl.dcs", "yaml"} & set(done.stderr.split())
+
+
+def test_help_shows_the_core_where_the_features_are_missing(tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "pgctl", tmp_path / "pgctl")
+    for package in features.PACKAGES:
+        shutil.rmtree(tmp_path.joinpath(*package.split(".")))
+    libraries = Path(click.__file__).parents[1]  # without `site`, so that no editable installation supplies the features
+    command = [sys.executable, "-S", "-m", "pgctl.cli.main", "--help"]
+    environment = os.environ | {"PYTHONPATH": str(libraries)}
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=environment)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert {name for name in command_table.all_commands() if f"\n  {name} " in done.stdout} == set(command_table.CORE)
 
 
 def test_closed_pipe_is_quiet(prod: FakeCluster) -> None:

@@ -1,0 +1,94 @@
+"""One run of the program: the context of its command, and how errors become messages and exit codes."""
+
+import errno
+import os
+import sys
+
+import click
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import messages
+from pgctl.config import privileges
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+
+_DISK_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+
+
+def new_context(called: str) -> CommandContext:
+    """Returns the context for a program of that name."""
+    if called != "patronictl":
+        return CommandContext()
+    from pgctl.cli.patronictl import PatronictlContext
+
+    return PatronictlContext()
+
+
+def report(error: Exception, context: CommandContext, *, debug: bool) -> ExitCode:
+    """Prints the error in a line or two on stderr, and returns its exit code. With `debug` it raises a bug again."""
+    match error:
+        case click.exceptions.NoArgsIsHelpError():
+            messages.write(sys.stderr, error.format_message().rstrip("\n") + "\n")
+            return ExitCode.USAGE
+        case click.ClickException():
+            code = _usage(error)
+            context.print_failure(UsageError(error.format_message()))
+            return code
+        case click.Abort():
+            return _interrupted(context)
+        case PgctlError():
+            messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
+            context.print_failure(error)
+            return error.exit_code
+        case OSError():
+            return _output_failed(error) if error.errno in _DISK_FULL else _internal_error(error)
+    if debug:
+        raise error
+    return _internal_error(error)
+
+
+def _usage(error: click.ClickException) -> ExitCode:
+    click_context = getattr(error, "ctx", None)
+    if isinstance(click_context, click.Context):
+        messages.write(sys.stderr, click_context.get_usage() + "\n")
+    message = error.format_message()
+    hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
+    messages.print_error(message[:1].lower() + message[1:].rstrip("."), hint=hint)
+    return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
+
+
+def _interrupted(context: CommandContext) -> ExitCode:
+    """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
+    messages.end_line()
+    if context.if_interrupted:
+        messages.print_error("interrupted halfway", hint=context.if_interrupted)
+        return ExitCode.FAILED
+    if not context.sent_requests:
+        messages.print_error("interrupted, and nothing was changed")
+        return ExitCode.FAILED
+    messages.print_error("interrupted")
+    for line in context.sent_requests:
+        messages.write_lines(sys.stderr, f"already requested, and carried out all the same: {line}")
+    if context.not_begun:
+        messages.write_lines(sys.stderr, f"not begun: {context.not_begun}")
+    if context.withdrawal:
+        messages.write_lines(sys.stderr, context.withdrawal)
+    return ExitCode.FAILED
+
+
+def _output_failed(error: OSError) -> ExitCode:
+    """Reports a full disk. Drops the buffered output, or the interpreter would fail again when it exits."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno() if sys.__stdout__ else 1)
+    messages.print_error(
+        "the output could not be written", detail=error.strerror or "", hint="Free disk space, or write it elsewhere."
+    )
+    return ExitCode.FAILED
+
+
+def _internal_error(error: Exception) -> ExitCode:
+    """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
+    messages.print_error(
+        f"this is a bug in pgctl ({type(error).__name__})",
+        detail=str(error),
+        hint="Run it again as `pgctl --debug ...` and report what it prints.",
+    )
+    return ExitCode.FAILED
