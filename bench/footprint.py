@@ -1,8 +1,11 @@
 """What pgctl costs: memory and processor time of idle agents and fences, and the time of `list` against Python's own."""
 
+import os
 import subprocess
 import sys
 import time
+from contextlib import suppress
+from pathlib import Path
 
 from bench import lab
 from tests import report
@@ -24,6 +27,21 @@ def pss(pid: int) -> float:
 def processor_time(pid: int) -> float:
     """Milliseconds that a process has run, also in threads that have ended. Source: clock_getcpuclockid(3)."""
     return time.clock_gettime_ns(~pid << 3 | 2) / 1e6
+
+
+def time_of_ended_children(pid: int) -> float:
+    """Returns the milliseconds of the children that a process has waited for, to 20 ms. Source: proc(5), cutime, cstime."""
+    fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+    return (int(fields[13]) + int(fields[14])) * 1000 / os.sysconf("SC_CLK_TCK")
+
+
+def time_with_children(pid: int) -> float:
+    """Returns the milliseconds of a process with one thread, and of all its children, also of those that have ended."""
+    total = processor_time(pid)
+    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split():
+        with suppress(OSError):  # it has just ended
+            total += processor_time(int(child))
+    return total + time_of_ended_children(pid)
 
 
 def idle(pids: list[int]) -> list[float]:

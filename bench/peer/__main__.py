@@ -16,7 +16,7 @@ from bench import lab
 from bench.peer import install, machine, table
 from bench.peer.cluster import Cluster
 from bench.peer.column import Column, say
-from bench.peer.rows import BUSY, IDLE, LABELS, ROWS
+from bench.peer.rows import BUSY, IDLE, IDLE_SHARES, LABELS, ROWS
 from tests.chaos import busy, hosts
 from tests.chaos.busy import Size
 from tests.e2e import cluster as clusters
@@ -60,6 +60,13 @@ def _new_cluster(tool: str, size: Size | None, data: Path, logs: Path, patience:
     say(f"starting a cluster, with its logs in {own_logs}")
     with Cluster(tool, size, data.parent, own_logs, patience).running(data) as cluster:
         yield cluster
+
+
+def _print_ratios(own: Column, patronis: Column) -> None:
+    """Compares the idle costs before they are rounded for the table."""
+    for label in IDLE_SHARES:
+        if (ratio := table.ratio(own.cells[label], patronis.cells[label])) is not None:
+            print(f"{label}: {ratio:.1f} times Patroni's", flush=True)
 
 
 @click.command(epilog=f"The rows are: {', '.join(ROWS)}.")
@@ -110,6 +117,8 @@ def main(
         if BUSY in schedules:
             print(f"Busy: {sizes[BUSY]}; a checkpoint writes {busy.SLOW.writes} pages a second.")
         print(f"\n{table.markdown(LABELS, {each.title: each.cells for each in columns.values()})}\n", flush=True)
+        if (IDLE, PGCTL) in columns and (IDLE, PATRONI) in columns:
+            _print_ratios(columns[IDLE, PGCTL], columns[IDLE, PATRONI])
     sys.exit(int(any(each.has_failed for each in columns.values())))
 
 

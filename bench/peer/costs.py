@@ -16,9 +16,9 @@ from bench.peer.cluster import Cluster
 from bench.peer.table import Figure
 from pgctl.setup.configuration import REST_PORT
 
-_SETTLING = 3.0
-_WATCHED = 20.0
-"""Seconds in which a new cluster comes to rest, and for which its agents are watched then."""
+_SETTLING = 10.0
+_WATCHED = 120.0
+"""Seconds in which a new cluster comes to rest, and for which it is watched then. Some work recurs only that often."""
 _REQUESTING = 3.0
 _CONNECTIONS = 16
 
@@ -35,12 +35,21 @@ def memory(cluster: Cluster) -> Iterator[Figure]:
 
 
 def processor_time(cluster: Cluster) -> Iterator[Figure]:
+    """Yields the share of a core that an agent takes with its fence, and then that of its PostgreSQL."""
     time.sleep(_SETTLING)
-    pids = _processes(cluster)
-    before = sum(map(footprint.processor_time, pids))
+    before = _milliseconds_so_far(cluster)
     time.sleep(_WATCHED)
-    seconds = (sum(map(footprint.processor_time, pids)) - before) / 1000
-    yield Figure(100 * seconds / _WATCHED / len(cluster.names), "%")
+    for earlier, later in zip(before, _milliseconds_so_far(cluster), strict=True):
+        seconds = (later - earlier) / 1000
+        yield Figure(100 * seconds / _WATCHED / len(cluster.names), "%")
+
+
+def _milliseconds_so_far(cluster: Cluster) -> tuple[float, float]:
+    """Returns the processor time of all agents and fences, and that of all servers."""
+    agents = _processes(cluster)
+    of_agents = sum(footprint.processor_time(pid) + footprint.time_of_ended_children(pid) for pid in agents)
+    postmasters = (cluster.hosts[name].processes(f"-D {cluster.data_dir(name)}")[0] for name in cluster.names)
+    return of_agents, sum(map(footprint.time_with_children, postmasters))
 
 
 def command(word: str, cluster: Cluster) -> Iterator[Figure]:

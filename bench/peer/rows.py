@@ -11,6 +11,7 @@ from bench.peer.table import Figure
 IDLE = "idle"
 BUSY = "busy"
 LOST = "acknowledged commits lost in all of these"
+IDLE_SHARES = ("processor time of an agent, with its fence", "processor time of its PostgreSQL")
 
 
 class Row(NamedTuple):
@@ -25,7 +26,7 @@ class Row(NamedTuple):
 
 
 COSTS: Mapping[str, Row] = {
-    "idle": Row(costs.processor_time, ("processor time of an agent, with its fence",)),
+    "idle": Row(costs.processor_time, IDLE_SHARES),
     "memory": Row(costs.memory, ("memory of an agent, with its fence",)),
     "checks": Row(partial(costs.requests, "/primary"), ("`GET /primary`: answers a second",)),
     "metrics": Row(partial(costs.requests, "/metrics"), ("`GET /metrics`: answers a second",), is_default=False),

@@ -43,6 +43,14 @@ def show(cell: Cell) -> str:
     return ", ".join([text, *remarks])
 
 
+def ratio(cell: Cell, other: Cell) -> float | None:
+    """Returns how many times the median of one cell is that of the other, or None if that is unknown."""
+    values, others = ([figure.value for figure in each if figure is not None] for each in (cell, other))
+    if not values or not others or not statistics.median_high(others):
+        return None
+    return statistics.median_high(values) / statistics.median_high(others)
+
+
 def markdown(labels: Sequence[str], columns: Mapping[str, Mapping[str, Cell]]) -> str:
     """Returns a line for each label that some column has."""
     lines = [f"| | {' | '.join(columns)} |", "|---" * (1 + len(columns)) + "|"]
