@@ -38,6 +38,8 @@ class LeaseStatus:
     """Whether a renewal costs the DCS less right after a reading."""
     took: float = 0.0
     """Seconds that the last renewal took, answered or not. With a slow DCS the next one begins earlier, and gets longer."""
+    term: int = 0
+    """This changes when a cycle acquires, reclaims or extends leadership, which voids the reply to a renewal in flight."""
 
     @property
     def duration(self) -> float:
@@ -81,10 +83,13 @@ def pause(pulse: LeaseStatus) -> float:
 def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
     """Whether to renew now that a cycle has ended.
 
-    A new leader does not wait as long as a follower would.
+    A lock that was acquired or reclaimed since the `last` renewal began may have the deadline of a much earlier one. The
+    usual pause could outlast that.
     """
-    lock_acquired, least = pulse.leading and not last.leading, pulse.duration * (1 / 4 if pulse.leading else 3 / 10)
-    return pulse.after_readings and (lock_acquired or pulse.now - last.now >= least)
+    if pulse.leading and pulse.term != last.term:
+        return True
+    least = pulse.duration * (1 / 4 if pulse.leading else 3 / 10)
+    return pulse.after_readings and pulse.now - last.now >= least
 
 
 def soon(ttl: float) -> float:

@@ -107,8 +107,10 @@ class LeaseRenewer(threading.Thread):
         ttl = progress.settings.ttl
         within = self._watchdog.lead_duration(ttl) if lease.held else ttl
         after_readings = self._services.store.renewed_after_readings
+        now = self._clock.now()
+        term = self._lease.token()
         return LeaseStatus(
-            self._clock.now(), ttl, lease.held, lease.deadline, progress.last_cycle, within, after_readings, self._took
+            now, ttl, lease.held, lease.deadline, progress.last_cycle, within, after_readings, self._took, term
         )
 
     def _tick(self) -> None:

@@ -51,7 +51,7 @@ def test_where_readings_help_it_waits_for_the_end_of_a_cycle(leading: bool, leas
     long_ago, lately = (replace(status, now=Instant(100 - ago)) for ago in (least, least - 0.5))
     assert lease_renewal.due_after_cycle(status, long_ago)
     assert not lease_renewal.due_after_cycle(status, lately)
-    assert lease_renewal.due_after_cycle(status, replace(lately, leading=False)) is leading
+    assert lease_renewal.due_after_cycle(status, replace(lately, term=-1)) is leading
     assert not lease_renewal.due_after_cycle(replace(status, after_readings=False), long_ago)
 
 
@@ -228,6 +228,27 @@ def test_the_end_of_a_cycle_calls_for_a_renewal_where_readings_help(agent: Renew
         agent.renewer.note_progress(LoopProgress(agent.settings, Instant(now), Instant(now)))
         assert agent.pauses_again(PATIENCE if renewed else 0.05) is renewed
         assert (("move", Instant(now + 12), Seconds(2.0)) in agent.fence.told) is renewed
+    agent.stop()
+
+
+@pytest.mark.parametrize("after_readings", [True, False])
+def test_a_renewal_is_repeated_if_the_lock_was_reclaimed_meanwhile(agent: RenewingAgent, after_readings: bool) -> None:
+    """Its reply does not count, so the lock has the deadline of the renewal before."""
+    agent.lead()
+    agent.store.renewed_after_readings = after_readings
+    agent.clock.time = 1006
+    renew = agent.store.renew
+
+    def renew_while_reclaimed(*given, **more):
+        agent.store.renew = renew
+        agent.lease.hold(Instant(1012))
+        return renew(*given, **more)
+
+    agent.store.renew = renew_while_reclaimed
+    agent.start()
+    assert agent.lease.read().deadline == 1012
+    agent.renewer.note_progress(LoopProgress(agent.settings, Instant(1006), Instant(1006)))
+    assert agent.pauses_again() and agent.lease.read().deadline == 1018
     agent.stop()
 
 
