@@ -96,7 +96,7 @@ def standbys_that_lag(seed: int) -> Plan:
 
 def silent_store(seed: int) -> Plan:
     """The store stands still for nearly as long as a lease lasts, and every member promises the leader to wait."""
-    return Plan(15.0, "", (Act(10.0, "cut store from all", LEADER, 9.0 + seed / 2),), Mode.FAILSAFE)
+    return Plan(15.0, "", (Act(10.0, "cut store from all", LEADER, 9.0 + seed % 6 / 2),), Mode.FAILSAFE)
 
 
 def failing_starts(seed: int) -> Plan:
@@ -279,7 +279,6 @@ MUTATIONS = [
     (believes_longer, leases_ended_early, "key never held beside a believer"),
     (silence_agrees, silent_members, "failsafe by every member's promise"),
     (silence_agrees, silent_members, "one writable server"),
-    (reclaims_at_once, silent_store, "no healthy leader stopped"),
     (ignores_watchdog, broken_devices, "required watchdog runs"),
     (closes_watchdog_first, planned, "watchdog closed only when safe"),
     (Mutation(rewinds_nothing=True), diverged_primary, "rewound once"),
@@ -288,7 +287,7 @@ MUTATIONS = [
     (Mutation(never_resets=True), frozen_machines, "one writable server"),
     (Mutation(reports_ahead=True), standbys_that_lag, "slot never ahead of replay"),
 ]
-PLANS = list(dict.fromkeys(plan for _, plan, _ in MUTATIONS))
+PLANS = [*dict.fromkeys(plan for _, plan, _ in MUTATIONS), silent_store]
 SEEDS = 12
 
 
@@ -302,7 +301,14 @@ def test_a_broken_guard_is_found(monkeypatch, mutation, plan: Callable[[int], Pl
     if not isinstance(mutation, Mutation):
         mutation(monkeypatch)
         mutation = SOUND
-    assert any(invariant in violated(plan, seed, mutation) for seed in range(1, SEEDS))  # some need a race to be lost
+    assert invariant in violated(plan, 1, mutation)
+
+
+@pytest.mark.sim
+def test_a_lock_that_is_reclaimed_too_early_is_found(monkeypatch) -> None:
+    """That does harm only if the cycle reaches the DCS before the renewal does, and the seed decides that race."""
+    reclaims_at_once(monkeypatch)
+    assert any("no healthy leader stopped" in violated(silent_store, seed) for seed in range(1, 2 * SEEDS))
 
 
 @pytest.mark.sim
