@@ -40,6 +40,7 @@ from tests.sim.record_agents import (
     LogDiscarded,
     PauseSeen,
     RolePublished,
+    ServerKilled,
     SlotMoved,
     StatusWritten,
     SyncWriteRefused,
@@ -159,6 +160,8 @@ class Observer:
                 self._starts(job)
             case effects.MoveFence(armed=False) if self._agent.settings.pause:
                 world.note(GuardsReleased(world.now, name, True))
+            case effects.KillServer():
+                world.note(ServerKilled(world.now, name))
             case effects.Resign():
                 world.note(Resigned(world.now, name, self._node.server.writable))
             case effects.ExtendLease(deadline) if applied:

@@ -41,6 +41,14 @@ class JobEnded:
 
 
 @dataclass(frozen=True, slots=True)
+class ServerKilled:
+    """An agent has killed its server without a job, as during a crash recovery."""
+
+    at: float
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
 class WritesWithoutKey:
     """A cycle that is not paused found its server accepting writes, and the leader key another's. `stops`: it stops it, or a
     job that does is under way.
@@ -283,6 +291,7 @@ AgentEvent = (
     | HostLost
     | ShutdownEnded
     | JobEnded
+    | ServerKilled
     | WritesWithoutKey
     | DecidedAgain
     | RolePublished

@@ -13,7 +13,8 @@ from tests.sim.checks import journal
 from tests.sim.generators import LEADER, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.local_server import LocalServer
-from tests.sim.modes import Mode
+from tests.sim.modes import BATCH, Mode
+from tests.sim.record import JobStarted
 
 pytestmark = pytest.mark.sim
 
@@ -59,6 +60,15 @@ def test_a_switchover_whose_leader_is_lost_is_a_failover():
     plan = Plan(8.0, "", (*UNSENT, Act(8.5, "switchover", "a", number=8.0)), first="b")
     text = played(plan, "told losses are true")
     assert "failover from b" in text and "The cluster lost" in text
+
+
+def test_a_start_is_no_proof_of_a_stop(monkeypatch):
+    """The leader's host boots, and is lost again while its server recovers."""
+    acts = (Act(7.0, BATCH, "b", 20.0, number=10.0), Act(8.0, "lose host", "b", 0.5), Act(10.5, "lose host", "b", 20.0))
+    monkeypatch.setattr(leader_change, "cause", lambda _, event: f"the server on {event.source} was stopped")
+    outcome = run(1, Plan(8.0, "", acts, first="b", after=3.0))
+    assert any(isinstance(each, JobStarted) and each.job == "StartPrimary" for each in outcome.record.events)
+    assert "told causes are true" in {finding.invariant for finding in outcome.violations}
 
 
 def as_failure(events, event, add=own_events._add):

@@ -16,7 +16,7 @@ from pgctl.model.events import LEADER_CHANGES, Event
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import SCHEDULED_RESTART, Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded
+from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, ServerKilled
 
 EPOCH = 1_700_000_000.0
 """The calendar time at the world's instant 0."""
@@ -34,8 +34,6 @@ PLAIN_FAULTS = {
 }
 """A fault of the leader → what the history must name in the end, if nothing else has happened."""
 STANDSTILLS = frozenset({"freeze agent", "freeze guards", "freeze machine"})
-STOPPED_BY = ("Stop", "StartPrimary")
-"""Jobs during which an agent ends its server. It may kill one that recovers from a crash."""
 JOBS = {
     "start": ("StartPrimary", "StartStandby"),
     "restart": ("Restart",),
@@ -193,7 +191,8 @@ def causes_are_true(record: Record) -> Seen:
             continue
         since = max((began.at for began in _of(record, WritesBegan, former) if began.at < opening.at), default=led[0])
         ends = [end.how for end in _of(record, WritesEnded, former) if since <= end.at <= opening.at + CLOSE]
-        stops = [job for job in _of(record, JobStarted, former) if since <= job.at <= opening.at and job.job in STOPPED_BY]
+        stop_jobs = (job for job in _of(record, JobStarted, former) if job.job == "Stop")
+        stops = [stop for stop in (*stop_jobs, *_of(record, ServerKilled, former)) if since <= stop.at <= opening.at]
         claims = {
             rf"{former}('s host)? was lost": any(since <= lost.at <= opening.at for lost in _of(record, HostLost, former)),
             rf"server on {former} was stopped": bool(stops or set(ends) - {"lost"}),
