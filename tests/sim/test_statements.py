@@ -9,7 +9,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model import membership, picture
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
-from tests.sim import status_model, swarm
+from tests.sim import logical_model, status_model, swarm
 from tests.sim.checks.statements import CONSISTENT, DEFINITE, TRUE
 from tests.sim.generators import LEADER, NAMES, OTHER, Act, Plan
 from tests.sim.history import run
@@ -49,6 +49,16 @@ def test_a_planted_bug_is_found(monkeypatch, invariant, acts, place, bug):
     assert not run(1, plan).violations
     monkeypatch.setattr(*bug)
     assert invariant in {finding.invariant for finding in run(1, plan).violations}
+
+
+def test_a_lost_logical_slot_excuses_no_other_doubt(monkeypatch):
+    maintain = logical_model.maintain
+    monkeypatch.setattr(logical_model, "maintain", lambda *given, hears_leader: maintain(*given, hears_leader=False))
+    plan = Plan(5.0, "", LEADER_LOST, Mode.LOGICAL, questions=1)
+    outcome = run(1, plan)
+    assert not outcome.violations and "logical slot feed is lost" in str(outcome.record.events[-1])
+    monkeypatch.setattr(*BUGS["the lag is never known"][-1])
+    assert DEFINITE in {finding.invariant for finding in run(1, plan).violations}
 
 
 def test_asking_changes_nothing_in_a_history():

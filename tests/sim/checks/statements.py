@@ -12,6 +12,7 @@ from functools import partial
 from pgctl.model.server import Phase
 from pgctl.verdict.observed import REPEATED_CRASHES
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
+from tests.sim.logical_model import FEED
 from tests.sim.modes import DRAIN, Mode
 from tests.sim.postgres_model import RECORD
 from tests.sim.record import ActBegan, Record, WritesEnded
@@ -278,9 +279,17 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     has_candidate = bool(standbys - record.nofailover - record.nosync)
     lacks_member = any(isinstance(act, ActBegan) and act.kind == "gone member" for act in record.events)
     are_sound = all(_stayed(truth, name, _is_sound, age) for name in truth.members)
-    have_slots = all(_stayed(truth, name, lambda member: member.has_logical_slot, age) for name in truth.members)
-    lacks_slot = Mode.LOGICAL in record.modes and not have_slots
-    return is_open and is_calm and has_candidate and are_sound and not lacks_member and not lacks_slot
+    return is_open and is_calm and has_candidate and are_sound and not lacks_member
+
+
+def _reports_lost_slot(text: str, asked: Questioned, record: Record) -> bool:
+    """Returns whether the text says that the logical slot is lost, and the leader does lack it."""
+    truth = asked.truth
+    is_lost = any(
+        _was(truth, name, lambda member: member.has_lock and not member.has_logical_slot, truth.cycle + truth.ttl)
+        for name in truth.members
+    )
+    return Mode.LOGICAL in record.modes and is_lost and f"logical slot {FEED} is lost" in text
 
 
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
@@ -291,11 +300,14 @@ def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
 
 def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
     needs_every_host = said.command == MAY_REBOOT and Mode.STRICT in record.modes
-    if (said.code or said.problems) and not needs_every_host:
+    reports_slot = _reports_lost_slot(said.text, asked, record)
+    other_problems = [problem for problem in said.problems if not _reports_lost_slot(problem, asked, record)]
+    if (other_problems or (said.code and not reports_slot)) and not needs_every_host:
         yield f"exits with {said.code}, and finds {said.problems}"
     if found := re.search(".*unknown(?!.*no site is known).*", said.text):  # not every host is given a site
         yield f'says "{found[0]}"'
-    if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith("healthy, with failover ready"):
+    level = "degraded" if reports_slot else "healthy"
+    if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith(f"{level}, with failover ready"):
         yield f"says {_verdict(said)}"
     if said.command not in (LIST_ALL, CHECK_ALL, MAY_REBOOT, ALERT) and _roles(said).keys() != asked.truth.members.keys():
         yield f"has the members {sorted(_roles(said))}"
