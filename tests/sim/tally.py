@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from tests.sim import swarm
 from tests.sim.checkers import INVARIANTS, Finding, Result
 from tests.sim.modes import Mode, drawable
 from tests.sim.record import ActBegan, Event
@@ -45,7 +46,9 @@ class Tally:
             nothing = self.without_effect[kind]
             made = self.begun[kind] - nothing
             yield f"{kind:36} made {made:6}   to no effect {nothing:6}{'   NEVER MADE' if not made else ''}\n"
-        for invariant in sorted(invariant.name for invariant in INVARIANTS if invariant.modes & chosen):
+        played = chosen if chosen.isdisjoint((Mode.SWARM, Mode.FAST)) else chosen.union(swarm.REPLICATION, swarm.CHANCES)
+        expected = {invariant.name for invariant in INVARIANTS if invariant.modes & played}
+        for invariant in sorted(expected | {name for name, _ in self.invariants}):
             held, broken, untried = (self.invariants[invariant, each] for each in (Result.YES, Result.NO, Result.UNTRIED))
             never = "" if held or broken else "   NEVER TRIED"
             yield f"{invariant:36} held {held:6}   broken {broken:6}   untried {untried:6}{never}\n"

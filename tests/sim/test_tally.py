@@ -45,6 +45,13 @@ def test_every_act_and_every_invariant_of_the_mode_has_its_line(mode: Mode) -> N
     assert lines.count("NEVER") == lines.count("\n")
 
 
+@pytest.mark.parametrize(
+    "name", ["synchronous commits kept", "voters and names overlap", "strict mode never confirms alone"]
+)
+def test_the_swarm_has_the_lines_of_the_modes_that_it_combines(name: str) -> None:
+    assert line(Tally(), name, Mode.SWARM).endswith("NEVER TRIED")
+
+
 @pytest.mark.parametrize("mode", LIVE)
 def test_no_act_is_drawn_that_has_no_line(mode: Mode) -> None:
     drawn = {kind for seed in range(40) for kind in acts(mode, random.Random(seed))}
