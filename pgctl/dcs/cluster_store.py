@@ -29,6 +29,7 @@ from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
@@ -94,6 +95,13 @@ class ClusterStore:
         with suppress(StoreUnreachable):
             return cluster._replace(alarms=self._store.alarms(budget=budget))
         return cluster
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        """See `Store.servers`. If the DCS does not list them, they are unknown."""
+        try:
+            return self._store.servers(budget=budget)
+        except StoreUnreachable as error:
+            return DcsServers(unknown=str(error))
 
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
         """See `Store.leader_lease_until`. Returns None, too, if the DCS does not answer."""

@@ -29,6 +29,7 @@ class EtcdOptions:
     password: str = field(default="", repr=False)
     tls: Tls | None = None
     prefer_local: bool = False
+    uses_proxies: bool = False
 
 
 def read_options(section: str, options: Mapping[str, object], *, agent: bool = False) -> EtcdOptions:
@@ -50,7 +51,8 @@ def read_options(section: str, options: Mapping[str, object], *, agent: bool = F
         raise ConfigError(
             f"{section}.hosts is missing", hint=f"List etcd's client addresses: {section}: {{hosts: [a:2379]}}."
         )
-    learns = bool(urls) and (agent or len(urls) == 1) and not options.get("proxy") and not options.get("use_proxies")
+    uses_proxies = bool(options.get("proxy") or options.get("use_proxies"))
+    learns = bool(urls) and (agent or len(urls) == 1) and not uses_proxies
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
     return EtcdOptions(
         urls,
@@ -59,6 +61,7 @@ def read_options(section: str, options: Mapping[str, object], *, agent: bool = F
         str(options.get("password") or unquote(parts[0].password or "" if parts else "")),
         Tls(cacert, cert, key) if by_dns or any(url.startswith("https:") for url in urls) else None,
         agent,
+        uses_proxies,
     )
 
 

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from pgctl.config.sections import StoreSection
 from pgctl.model.cluster import Alarm, Revision
+from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds
@@ -175,6 +176,10 @@ class Store(ABC):
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
         """Why the DCS refuses all writes although it can be read, if it says so. Raises StoreUnreachable."""
         return ()
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        """The servers that count for the quorum, and their health as far as this login may ask. Raises StoreUnreachable."""
+        return NOT_REPLICATED
 
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
         """Why a lost leader's lock would outlast its `ttl` by mistake, if it would. Raises StoreUnreachable."""

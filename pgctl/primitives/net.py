@@ -340,6 +340,17 @@ def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
         return False
 
 
+def read_reply(host: str, port: int, question: bytes, tls: Tls | None, patience: Seconds) -> bytes:
+    """Sends a question, and returns the first part of the reply. Raises NoReply, and ConfigError for TLS files."""
+    try:
+        plain = _connect(host, port, patience)
+        with plain, tls.context().wrap_socket(plain, server_hostname=host) if tls else plain as wire:
+            wire.sendall(question)
+            return wire.recv(4096)
+    except (OSError, UnicodeError) as error:
+        raise NoReply(f"{host}:{port} gave no answer", detail=_reason(error)) from error
+
+
 def accepts(host: str, port: int, patience: Seconds) -> bool:
     """Returns whether a TCP connection can be made. Nothing is sent."""
     try:

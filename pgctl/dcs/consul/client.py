@@ -103,6 +103,16 @@ class ConsulClient:
         text = self._ask(lambda agent: agent.post(lambda answer: answer.body, _AUTHORIZE, data=question), end)
         return next((row.get("Allow") is True for row in json_values.rows(json_values.load(str(text)))), None)
 
+    def read_json(self, path: str, *, end: Instant) -> object:
+        """Returns the answer to a GET. Consul sends a report of bad health with the status 429."""
+
+        def parse(answer: Any) -> object:
+            if answer.code not in (200, 429):
+                raise base.ConsulException(answer.body)
+            return json.loads(answer.body)
+
+        return self._ask(lambda agent: agent.get(parse, path), end)
+
     def read_holder(self, key: str, *, end: Instant) -> Mapping[str, object]:
         """Returns the session that holds the key. It is empty if there is none, or if the token may not read it."""
         session = json_values.text(json_values.fields(self._read(key, end)[1]).get("Session"))

@@ -52,7 +52,7 @@ from collections.abc import Mapping
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
-from pgctl.dcs.consul import messages, rights
+from pgctl.dcs.consul import health, messages, rights
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
@@ -60,6 +60,7 @@ from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
 from pgctl.model.cluster import Revision
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
@@ -150,6 +151,9 @@ class ConsulStore(LeasedStore[Sessions]):
                 comparison.tell({key: item.revision for key, item in found.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
                 self._closed.wait(max(0.0, end - self._clock.now()))
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        return health.poll(self._client, self._end(budget))
 
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
         if self._checks:  # they tie the sessions whatever the token may do

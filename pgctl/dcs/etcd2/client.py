@@ -19,12 +19,13 @@ from urllib.parse import quote, urlencode
 
 import etcd
 
-from pgctl.dcs import client_errors, etcd_options, etcd_tls
+from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
 from pgctl.model.cluster import Revision
-from pgctl.model.values.json_values import fields, number
+from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.values.json_values import fields, load, number, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.net import Http, Stream, basic
@@ -148,6 +149,16 @@ class Etcd2Client:
             return self._endpoints.open_stream(begin, budget=timeout)
         except (NotSent, NoReply) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
+
+    def poll_members(self, end: Instant) -> DcsServers:
+        """Returns the members that vote, with their health."""
+
+        def ask(url: str, timeout: Seconds) -> str:
+            return self._http.request("GET", f"{url}/v2/members", headers=self._headers(), timeout=timeout).text
+
+        listed = rows(fields(load(self._endpoints.until_answered(ask, end, repeatable=True))).get("members"))
+        members = [etcd_health.listed_member(str(row.get("id")), row) for row in listed]
+        return etcd_health.poll(members, self._endpoints.urls, self._access, self._http, Seconds(end - self._clock.now()))
 
     def distrust(self, url: str) -> None:
         """Asks this server last from now on."""

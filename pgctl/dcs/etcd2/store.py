@@ -31,6 +31,7 @@ from pgctl.dcs.lease_turn import LEASE_ENDED, LeaseTurn
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.dcs.streams import Opened, Streams
 from pgctl.model.cluster import Revision
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -273,6 +274,9 @@ class Etcd2Store(Store):
             return max(modified, at)
 
         self._streams.follow(since, begin, note, budget=budget, distrust=self._client.distrust, longest=1)
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        return self._client.poll_members(self._end(budget))
 
     def close(self) -> None:
         self._streams.close()

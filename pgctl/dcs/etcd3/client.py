@@ -10,13 +10,14 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from pgctl.dcs import etcd_options, etcd_tls
+from pgctl.dcs import etcd_health, etcd_options, etcd_tls
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model.values.json_values import fields
+from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.values.json_values import fields, number, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.net import Http, Stream, json_body
@@ -84,6 +85,12 @@ class Etcd3Client:
         if self._access.prefer_local and path == "/kv/range":
             self._endpoints.return_to_local(lambda url, timeout: self._post(url, path, body, timeout))
         return answer
+
+    def poll_members(self, end: Instant) -> DcsServers:
+        """Returns the members that vote, with their health. Raises StoreUnreachable."""
+        listed = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
+        voters = [etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in listed if not row.get("isLearner")]
+        return etcd_health.poll(voters, self._endpoints.urls, self._access, self._http, Seconds(end - self._clock.now()))
 
     def confirmed(self, member: str | None = None) -> Instant:
         """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""

@@ -20,6 +20,7 @@ from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
 from pgctl.model.cluster import Alarm, Revision
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.model.values.json_values import number
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, PgctlError
@@ -129,6 +130,9 @@ class Etcd3Store(LeasedStore[int]):
         found = messages.read_alarms(reply)
         self._client.alarmed = bool(found)
         return found
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        return self._client.poll_members(self._end(budget))
 
     def _change(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant

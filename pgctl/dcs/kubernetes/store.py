@@ -29,6 +29,7 @@ from pgctl.dcs.kubernetes.service import EndpointsServices, LeaderSlice
 from pgctl.dcs.kubernetes.watch import KubernetesWatch
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.model.cluster import Revision
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.model.values.json_values import fields, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
@@ -141,6 +142,9 @@ class KubernetesStore(Store):
         finally:
             self._watches.discard(watch)
             watch.close()
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        return DcsServers(unknown="Kubernetes does not show the members of its etcd")
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
         try:

@@ -19,11 +19,12 @@ from pgctl.dcs import keys, store
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
+from pgctl.dcs.zookeeper import health, tree
 from pgctl.dcs.zookeeper import options as zookeeper_options
-from pgctl.dcs.zookeeper import tree
 from pgctl.dcs.zookeeper.lease import ZookeeperLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.model.cluster import Revision
+from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -136,6 +137,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
                 raise
         finally:
             self._waiting.discard(woken)
+
+    def servers(self, *, budget: Seconds) -> DcsServers:
+        return health.poll(self._reader(), self._options, self._clock, self._end(budget))
 
     def _wake(self, _: object = None) -> None:
         """Makes every watch read again, after a change or after the connection was lost or restored."""

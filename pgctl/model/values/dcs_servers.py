@@ -1,0 +1,53 @@
+"""The servers that make up a DCS, and whether they keep a quorum without some hosts. Pure."""
+
+from collections.abc import Collection
+from enum import Enum, auto
+from typing import NamedTuple
+
+
+class Health(Enum):
+    UP = auto()
+    DOWN = auto()
+    IN_DOUBT = auto()  # it seemed to be up a moment ago, and gives no sign of that now
+    UNCHECKED = auto()  # the caller has no way to ask
+
+
+class DcsServer(NamedTuple):
+    """One server that counts for the quorum. `why` explains any health but UP."""
+
+    name: str
+    address: str
+    health: Health
+    why: str = ""
+    hosts: tuple[str, ...] = ()
+    """The names and addresses under which the DCS knows its host."""
+    members: tuple[str, ...] = ()
+    """These members of the cluster run on the same host."""
+
+    @property
+    def place(self) -> str:
+        """Its host, as the cluster's operators call it."""
+        return self.members[0] if self.members else self.name
+
+    def is_lost_with(self, names: Collection[str]) -> bool:
+        return any(name in names for name in (self.name, *self.members))
+
+
+class DcsServers(NamedTuple):
+    """The servers of a DCS. There are none if they are `unknown`, and for a DCS that is a file."""
+
+    product: str = "the DCS"
+    servers: tuple[DcsServer, ...] = ()
+    unknown: str | None = None
+    """Why the servers could not be listed."""
+
+    @property
+    def quorum(self) -> int:
+        return len(self.servers) // 2 + 1
+
+    def having(self, *healths: Health, without: Collection[str] = ()) -> tuple[DcsServer, ...]:
+        """Returns the servers of these healths, except those on the named hosts."""
+        return tuple(each for each in self.servers if each.health in healths and not each.is_lost_with(without))
+
+
+NOT_REPLICATED = DcsServers()
