@@ -113,7 +113,7 @@ class Agent:
             LongCommands(services).begin,
             all_handlers,
             lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
-            lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.needs_restart, patch)),
+            lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.forecast_change, patch)),
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)

@@ -28,6 +28,7 @@ class Subject(StrEnum):
     TASK = "task"
     OPTIONAL_TASK = "optional task"  # apart from TASK, for which earlier releases raise an alert
     FILES = "files"  # why a running server or agent could not start again
+    PARAMETER = "parameter"  # a value of ALTER SYSTEM that has no effect
     SUBSCRIPTION = "subscription"
 
 

@@ -106,6 +106,20 @@ class ServerConfig:
     """Likewise the names in `/sync` and `/status`."""
 
 
+class OverriddenSetting(NamedTuple):
+    """A parameter or key of the cluster's settings that has another value on a member. `reason` holds no secret."""
+
+    name: str
+    reason: str
+
+
+class ChangeForecast(NamedTuple):
+    """What a change of the cluster's settings would do to one server."""
+
+    needs_restart: tuple[str, ...] = ()
+    overridden: tuple[OverriddenSetting, ...] = ()
+
+
 @dataclass(frozen=True, slots=True)
 class WantedSlot:
     """A slot to create: physical with WAL reserved at once, or logical in its database."""

@@ -8,6 +8,7 @@ from pgctl.model import clone_plan, drains, hot_pages, restarts
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.hot_pages import Region
 from pgctl.model.member import RejectedParameter
+from pgctl.model.server_config import OverriddenSetting
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_seconds
 from pgctl.rest import bodies, schema
@@ -20,6 +21,7 @@ class SettingsCheck(NamedTuple):
 
     rejected: tuple[RejectedParameter, ...]
     needs_restart: tuple[str, ...] | None = None
+    overridden: tuple[OverriddenSetting, ...] = ()
 
 
 class Restart(NamedTuple):

@@ -241,6 +241,8 @@ CHECKS = (
     Check("memory", _ERROR, "Its server does not start again, or is killed for lack of memory.",
           parameters.beyond_memory, needs="pgctl_version"),
     Check("parameters", _WARNING, "After a failover the server behaves differently.", parameters.differing),
+    Check("alter-system", _WARNING, "The server runs with another value than somebody expects.",
+          partial(failures.of_work, Subject.PARAMETER), needs="errors"),
     Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.",
           members.server_versions, needs="server_version"),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions, needs="state"),

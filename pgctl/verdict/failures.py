@@ -19,6 +19,7 @@ _PROBLEMS = {
     Subject.TASK: 'the task "{work}" keeps failing on {member}',
     Subject.OPTIONAL_TASK: 'the optional task "{work}" keeps failing on {member}',
     Subject.FILES: "the {work} of {member} could not start again with its present files",
+    Subject.PARAMETER: "ALTER SYSTEM SET {work} has no effect on {member}",
     Subject.SUBSCRIPTION: "the subscription {work} keeps failing on {member}",
 }
 

@@ -712,7 +712,13 @@ def test_what_a_restart_cannot_change_is_not_pending(alpha: Member, caplog: pyte
             CLOCK.sleep(Seconds(0.02))
         assert [one.name for one in pending] == ["max_files_per_process"]
         assert alpha.look().pending_restart == pending
+        for _ in range(2):
+            alpha.server.watch_files(alpha.primary_conf(), force=True)
         assert caplog.text.count("a restart would not change max_connections") == 1
+        assert [(each.subject, each.work) for each in alpha.server.failures.standing()] == [("parameter", "max_connections")]
+        alpha.sql("ALTER SYSTEM RESET max_connections")
+        alpha.server.watch_files(alpha.primary_conf(), force=False)
+        assert alpha.server.failures.standing() == ()
     finally:
         alpha.sql("ALTER SYSTEM RESET ALL")
         alpha.server.reload()

@@ -10,6 +10,7 @@ from pgctl.model import config_owners, settings
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.config_owners import Change
 from pgctl.model.member import RejectedParameter
+from pgctl.model.server_config import ChangeForecast
 from pgctl.model.values import json_values, merge, postgresql_section, program_settings, secret_settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds, parse_bool
@@ -21,8 +22,8 @@ log = logging.getLogger(__name__)
 
 AskServer = Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]]
 """Returns the parameters of a `postgresql` section that the local server rejects. Raises ServerError."""
-AskForRestart = Callable[[Mapping[str, object]], tuple[str, ...] | None]
-"""Returns the parameters in a patch of that section that need a restart, or None if that is unknown. Raises ServerError."""
+AskForForecast = Callable[[Mapping[str, object]], ChangeForecast | None]
+"""Returns what a patch of that section would do to the local server, or None if that is unknown. Raises ServerError."""
 
 _NEEDS_AN_ACCOUNT = (
     f"can run programs, read files or open the server to others, and {ApiAnswer.ASKS_NO_LOGIN}. "
@@ -73,10 +74,10 @@ def change(
     return answer
 
 
-def check(command: Command[Document], ask: AskServer, needs_restart: AskForRestart) -> Reply:
-    """Answers which settings the server here would reject, and which need its restart. Stores nothing.
+def check(command: Command[Document], ask: AskServer, forecast_change: AskForForecast) -> Reply:
+    """Answers which settings the server here would reject, which need its restart, and which are overridden here.
 
-    Raises ServerError.
+    Stores nothing. Raises ServerError.
     """
     if not command.may_name_programs and (named := program_settings.includes(command.body)):
         return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
@@ -84,11 +85,12 @@ def check(command: Command[Document], ask: AskServer, needs_restart: AskForResta
     rules = postgresql_section.changed_rules({}, section)
     rejected = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
     try:
-        waiting = needs_restart(section)
+        forecast = forecast_change(section)
     except ServerError as error:
         log.warning("could not ask the server which parameters need a restart: %s", error)
-        waiting = None
-    return Reply(200, json_values.dump(bodies.write(SettingsCheck(rejected, waiting))), JSON)
+        forecast = None
+    answer = SettingsCheck(rejected, forecast.needs_restart, forecast.overridden) if forecast else SettingsCheck(rejected)
+    return Reply(200, json_values.dump(bodies.write(answer)), JSON)
 
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:

@@ -83,7 +83,7 @@ class CommandExecutor:
         begin_long: Callable[[Handler[Any, Any], Command[Any]], Reply | None],
         handlers: Handlers,
         check_set_aside: Callable[[], object] = lambda: None,
-        needs_restart: settings_command.AskForRestart = lambda _: None,
+        forecast_change: settings_command.AskForForecast = lambda _: None,
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
@@ -97,7 +97,7 @@ class CommandExecutor:
         self.jobs = jobs
         self._reload = reload
         self._rejected_parameters = rejected_parameters
-        self._needs_restart = needs_restart
+        self._forecast_change = forecast_change
         self._begin_long = begin_long
         self.check_set_aside = check_set_aside
         self._until = Instant(0)
@@ -174,7 +174,7 @@ class CommandExecutor:
         return settings_command.change(self.store, command, self._rejected_parameters, self.budget, kept)
 
     def check_settings(self, command: Command[Document], view: View) -> Reply:
-        return settings_command.check(command, self._rejected_parameters, self._needs_restart)
+        return settings_command.check(command, self._rejected_parameters, self._forecast_change)
 
     def pause(self, command: Command[Any], view: View) -> Reply:
         is_on = command.operation is operations.PAUSE

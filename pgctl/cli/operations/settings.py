@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.cli import target
@@ -13,6 +14,7 @@ from pgctl.model import config_owners
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, RejectedParameter
+from pgctl.model.server_config import OverriddenSetting
 from pgctl.model.values import json_values, merge, postgresql_section
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_list
@@ -23,6 +25,8 @@ _REPORT_WITHIN = 5.0
 
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
+Overridden = Mapping[OverriddenSetting, Sequence[str]]
+"""For each value that does not take effect as it is written, the members on which that is so."""
 
 
 class ParameterCheck(NamedTuple):
@@ -30,6 +34,7 @@ class ParameterCheck(NamedTuple):
 
     rejected: tuple[str, ...]
     restarts: Restarts
+    overridden: Overridden = MappingProxyType({})
 
 
 def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], action: str) -> str:
@@ -60,13 +65,18 @@ def check_parameters(
     sections = [json_values.fields(document.get("postgresql")) for document in (stored, changed)]
     new_values = postgresql_section.changed_parameters(*sections) | postgresql_section.changed_rules(*sections)
     parameters = postgresql_section.parameter_patch(*sections)
-    if not new_values and not parameters:
+    patch = postgresql_section.changed_keys(*sections) | new_values | parameters
+    if not patch:
         return ParameterCheck((), {})
-    body = {"postgresql": new_values | parameters}
-    results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, body, 5.0)
-    answers = {result.member: check.needs_restart for result in results if (check := result.read(operations.CHECK_SETTINGS))}
+    results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, 5.0)
+    checks = {result.member: check for result in results if (check := result.read(operations.CHECK_SETTINGS))}
+    answers = {name: check.needs_restart for name, check in checks.items()}
     restarts = {name: answers.get(name) for name in sorted(target.registered(cluster))} if parameters else {}
-    return ParameterCheck(_rejections(context, results) if new_values else (), restarts)
+    overridden: dict[OverriddenSetting, list[str]] = {}
+    for name, check in sorted(checks.items()):
+        for each in check.overridden:
+            overridden.setdefault(each, []).append(name)
+    return ParameterCheck(_rejections(context, results) if new_values else (), restarts, overridden)
 
 
 def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: Restarts) -> None:
@@ -103,9 +113,11 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
         answers += check is not None
         for each in check.rejected if check else ():
             members_of.setdefault(each, []).append(result.member)
-    sentences = [
-        f"{each}" if len(names) == answers else f"{each} (on {', '.join(names)})" for each, names in members_of.items()
-    ]
+    sentences = []
+    for each, names in members_of.items():
+        where = "" if len(names) == answers else f" (on {', '.join(names)})"
+        instead = f"; if it is stored, {each.consequence}" if each.used else ""
+        sentences.append(f"{each}{where}{instead}")
     if not answers:
         patroni = any(result.status == 501 for result in results)
         refusals = [result.text for result in results if result.status]

@@ -34,7 +34,7 @@ def _only_on(value: object) -> str | None:
 
 def _wal_level(value: object) -> str | None:
     level = str(value).lower()
-    return {"hot_standby": "replica", "replica": "replica", "logical": "logical"}.get(level)
+    return {"archive": "replica", "hot_standby": "replica", "replica": "replica", "logical": "logical"}.get(level)
 
 
 def _keep_size(value: object) -> str | None:

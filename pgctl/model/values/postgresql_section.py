@@ -109,6 +109,20 @@ IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == "L")
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
 """The keys that hold server parameters."""
 
+_FROM_LISTEN = "it follows from postgresql.listen in each member's own file"
+_BY_AGENT = "the agent chooses what a standby follows"
+_IGNORED_PARAMETERS = {
+    "port": _FROM_LISTEN,
+    "listen_addresses": _FROM_LISTEN,
+    "cluster_name": "it follows from scope in each member's own file",
+    "data_directory": "it follows from postgresql.data_dir in each member's own file",
+    "config_file": "it follows from postgresql.config_dir in each member's own file",
+    "primary_conninfo": f"{_BY_AGENT}; a remote primary belongs to standby_cluster",
+    "primary_slot_name": f"{_BY_AGENT}; a remote primary's slot belongs to standby_cluster",
+    "trigger_file": "use `pgctl failover` to promote a standby",
+}
+_NOT_BY_ROLE = ("hba_file", "ident_file", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
+
 _METHOD_FLAGS = ("no_leader", "no_params", "keep_data")
 _HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
 _HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
@@ -151,6 +165,30 @@ def parameter_patch(before: Mapping[str, object], after: Mapping[str, object]) -
 def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
     """A section with only the lists for pg_hba.conf that `after` adds or changes."""
     return {key: lines for key, lines in after.items() if str(key).startswith("pg_hba") and lines != before.get(key)}
+
+
+def changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """Returns a section with the other keys that `after` adds or changes, as far as a member's own file may replace them."""
+    shared = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
+    return {key: after[key] for key in shared if after.get(key) not in (None, before.get(key))}
+
+
+def why_ignored(key: str, name: str, value: object) -> str | None:
+    """Returns why no member takes a parameter from that key of the cluster's settings, or None. `name` is in lower case."""
+    if name in _IGNORED_PARAMETERS:
+        return _IGNORED_PARAMETERS[name]
+    if name.startswith("recovery_target") and (name, value) != ("recovery_target_timeline", "latest"):
+        return "a standby replays all WAL; `pgctl recover` recovers to a target"
+    if key.startswith("parameters_") and (name in managed_parameters.NAMES or name in _NOT_BY_ROLE):
+        return "it cannot depend on the role, and belongs to postgresql.parameters"
+    return None
+
+
+def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    for key in PARAMETERS:
+        for name, value in json_values.fields(written.get(key)).items():
+            if value is not None and (why := why_ignored(key, str(name).lower(), value)):
+                yield key, f'{name} = "{quoting.of_setting(str(name), str(value))}" has no effect: {why}'
 
 
 def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
@@ -235,7 +273,9 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
             result.extend((name, f"{_quoted(line)}: {wrong}") for line, wrong in line_errors if wrong is not None)
         elif name == "poolers" and isinstance(value, (list, tuple)):
             result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
-    return (*result, *(() if local else unreadable_values(written)))  # `config.build` warns of those in a local file
+    if local:
+        return tuple(result)  # `config.build` warns of its unreadable values
+    return (*result, *unreadable_values(written), *_ignored_parameters(written))
 
 
 def has_wrong_shape(name: str, value: object) -> bool:

@@ -13,13 +13,14 @@ from pgctl.model import memory_limits
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import RejectedParameter, nothing
 from pgctl.model.server_config import ServerConfig
+from pgctl.model.values import postgresql_section
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import lockout, rejections, requirements
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
-from pgctl.postgresql.process import dry_run, parameter_check
+from pgctl.postgresql.process import dry_run, overridden, parameter_check
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 
@@ -37,6 +38,7 @@ class Configuration:
         """The instance without options."""
         self.dynamic: Mapping[str, object] = nothing()
         """The cluster's `postgresql` section that is now in effect."""
+        self.last_written: ServerConfig | None = None
         self._merged: tuple[object, object, Options] = (None, None, Options())
         """The local and the cluster's section that were merged last, and the result. All periodic work asks for it."""
         self._last_instance = instance, instance
@@ -44,6 +46,7 @@ class Configuration:
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
+        self._altered_in_vain: Mapping[str, str] = {}
         self._start_error: str | None = None
         self._fallback: str | None = None
         """Why the server was started with other files than the configured ones."""
@@ -138,6 +141,7 @@ class Configuration:
 
     def write(self, conf: ServerConfig, *, reload: bool) -> bool:
         """Writes all files, without what the server cannot take; True if any changed. Raises ServerError."""
+        self.last_written = conf
         self.check_parameters(conf, again=not reload)
         return self._write_files(conf)
 
@@ -171,6 +175,7 @@ class Configuration:
         self._retry_at = deadline
         stamp = files.stamp(inputs.files)
         try:
+            self._note_altered_in_vain(instance)
             error = dry_run.start_error(instance, conf, inputs, deadline)
         except ServerError as unchecked:
             log.warning("could not check whether the server could start again: %s", unchecked)
@@ -180,6 +185,19 @@ class Configuration:
         if error is not None or inputs.files:
             self._note_start_error(error)
         return error is None and bool(inputs.files)
+
+    def _note_altered_in_vain(self, instance: Instance) -> None:
+        """Reports the values of ALTER SYSTEM that have no effect, and logs each once. Raises ServerError."""
+        values = overridden.altered_in_vain(instance)
+        for name in self._altered_in_vain.keys() - values.keys():
+            self.bare.failures.clear(Subject.PARAMETER, name)
+        for name, value in values.items() - self._altered_in_vain.items():
+            place = postgresql_section.why_ignored("parameters", name, value) or "only `pgctl edit-config` sets it"
+            hint = f"Run ALTER SYSTEM RESET {name} on that server: {place}."
+            error = ServerError(f"a restart would not change {name} to {value}, so none is pending for it", hint=hint)
+            log.warning("%s", error.with_hint)
+            self.bare.failures.note(Subject.PARAMETER, name, error)
+        self._altered_in_vain = values
 
     def _note_start_error(self, error: ServerError | None) -> None:
         failures = self.bare.failures

@@ -16,7 +16,16 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, RejectedParameter, State
 from pgctl.model.permission import Permission
 from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
-from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.server_config import (
+    ChangeForecast,
+    LogicalPlan,
+    LogicalResult,
+    Replacement,
+    ServerConfig,
+    SlotPlan,
+    StopMode,
+    Upstream,
+)
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import files, programs, run
@@ -190,14 +199,13 @@ class Server:
         """
         return self._configuration.rejected_of(document, with_own=with_own)
 
-    def needs_restart(self, patch: Mapping[str, object]) -> tuple[str, ...]:
-        """Returns the parameters in a patch of the cluster-wide `postgresql` section that only a restart would apply.
+    def forecast_change(self, patch: Mapping[str, object]) -> ChangeForecast:
+        """Returns what a patch of the cluster-wide `postgresql` section would do to this server.
 
         Changes nothing; any thread may call it. Raises ServerError if the server runs and does not answer.
         """
-        if postmasters.find(self._instance) is None:
-            return ()  # its next start reads the new values
-        return restart_forecast.changed_by(self.configured(), self._configuration.dynamic, patch)
+        conf = self._configuration.last_written or ServerConfig((self._instance.data_dir / "standby.signal").exists())
+        return restart_forecast.of_patch(self.configured(), conf, self._configuration.dynamic, patch)
 
     def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
         """Writes the configuration files; True if any changed, and then reloads if asked. Leaves an empty directory alone.

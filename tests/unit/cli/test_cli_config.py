@@ -277,3 +277,29 @@ def test_it_returns_once_the_members_report_their_pending_restarts(prod, monkeyp
     result = prod.run("edit-config", "-p", "shared_buffers=24MB", "-qy")
     assert (result.exit_code, late) == (0, [])
     assert result.stderr.partition(": check")[0] == warning
+
+
+def test_a_value_that_members_override_is_named_and_stored(prod):
+    by_sql = {"name": "work_mem", "reason": 'ALTER SYSTEM sets it to "8MB"'}
+    for name, overridden in zip("abc", ([by_sql], [], [by_sql]), strict=True):
+        prod.agent(name).answers["POST", "/config"] = (200, {"rejected": [], "needs_restart": [], "overridden": overridden})
+    result = prod.run("edit-config", "-p", "work_mem=9MB", "-y", "-f", "json")
+    assert result.stderr == 'warning: work_mem is overridden on a and c: ALTER SYSTEM sets it to "8MB"\n'
+    assert json.loads(result.stdout)["overridden"] == [{**by_sql, "members": ["a", "c"]}]
+    prod.run("edit-config", "-s", "postgresql.use_pg_rewind=true", "-y")
+    assert prod.agent("a").changes()[-1] == ("POST", "/config", {"postgresql": {"use_pg_rewind": True}})
+
+
+@pytest.mark.parametrize(
+    ("assignment", "why"),
+    [
+        ("parameters.Port=5433", "it follows from postgresql.listen"),
+        ("parameters.data_directory=/srv", "it follows from postgresql.data_dir"),
+        ("recovery_conf.primary_conninfo=password=hunter22", "the agent chooses what a standby follows"),
+        ("recovery_conf.recovery_target_name=x", "a standby replays all WAL"),
+        ("parameters_replica.max_connections=50", "it cannot depend on the role"),
+    ],
+)
+def test_a_parameter_that_no_member_takes_is_refused(prod, assignment, why):
+    result = prod.run("edit-config", "-s", f"postgresql.{assignment}", "-qy")
+    assert result.exit_code == 1 and f"has no effect: {why}" in result.stderr and "hunter22" not in result.stderr

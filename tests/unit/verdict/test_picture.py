@@ -114,8 +114,8 @@ def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
 def test_doctor_names_the_checks_that_it_could_not_make(prod):
     prod.member("c", reachable=False)
     said = prod.run("doctor").stderr
-    assert "not checked on a, b, because Patroni does not report that: agent-link, archive, checksum" in said
-    assert "not checked on c, because the agent gives no answer: agent-link, agent-version, archive" in said
+    assert "not checked on a, b, because Patroni does not report that: agent-link, alter-system, archive" in said
+    assert "not checked on c, because the agent gives no answer: agent-link, alter-system, agent-version, archive" in said
 
 
 def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):

@@ -13,7 +13,7 @@ from click.shell_completion import CompletionItem
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
-from pgctl.cli.operations.settings import Restarts
+from pgctl.cli.operations.settings import ParameterCheck, Restarts
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
@@ -191,7 +191,7 @@ def _read_document(context: CommandContext, path: str) -> dict[str, object]:
 def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool) -> ExitCode:
     stored = cluster.config or {}
     if merge.same(stored, changed):
-        return context.print_output(render(cluster, changed, {}, changed=False))
+        return context.print_output(render(cluster, changed, ParameterCheck((), {}), changed=False))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     checked = settings_operations.check_parameters(context, cluster, stored, changed)
     errors = (*new_errors(stored, changed), *checked.rejected)
@@ -202,6 +202,8 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
         )
     context.warn(*errors)
+    for each, members in checked.overridden.items():
+        context.warn(f"{each.name} is overridden on {show_list(members)}: {each.reason}")
     if not force:
         prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
     store = context.store(cluster.scope)
@@ -216,18 +218,21 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
         settings_operations.await_pending_restarts(context, cluster, checked.restarts)
     elif any(checked.restarts.values()):
         context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
-    return context.print_output(render(cluster, changed, checked.restarts, changed=True))
+    return context.print_output(render(cluster, changed, checked, changed=True))
 
 
-def render(cluster: Cluster, config: Mapping[str, object], restarts: Restarts, *, changed: bool) -> CommandOutput:
+def render(cluster: Cluster, config: Mapping[str, object], checked: ParameterCheck, *, changed: bool) -> CommandOutput:
     """Returns the result. In `needs_restart`, null stands for a member that did not say whether it needs a restart."""
+    restarts = checked.restarts
     line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
     all_need_restart = bool(restarts) and all(restarts.values())  # their reports were awaited
     needs_restart = {member: names for member, names in restarts.items() if names != ()}
+    overridden = [{**each._asdict(), "members": list(members)} for each, members in checked.overridden.items()]
+    value = {"cluster": cluster.scope, "changed": changed, "config": config}
     return CommandOutput(
         (line, _NOT_AWAITED) if changed and not all_need_restart else (line,),
         Table(("Cluster", "Changed"), ((cluster.scope, str(changed).lower()),)),
-        {"cluster": cluster.scope, "changed": changed, "config": config, "needs_restart": needs_restart},
+        {**value, "needs_restart": needs_restart, "overridden": overridden},
     )
 
 
