@@ -238,8 +238,11 @@ def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         member = cluster.member(name)
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
         only_waits = is_sound and not has_upstream and not membership.is_streaming(member)
+        risk = (
+            "It could still be promoted, but may soon be unable to take over." if name in reading.outcome.candidates else ""
+        )
         for problem in problems if name not in ("", cluster.leader_name) else ():
-            yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else ())
+            yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else (), risk=risk)
 
 
 def _seen(cluster: Cluster, reading: Reading, name: str) -> str:

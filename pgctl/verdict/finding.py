@@ -31,8 +31,8 @@ class Finding(NamedTuple):
     risk: str = ""
 
     def of_check(self, check: str, severity: Severity, risk: str) -> "Finding":
-        """Returns the finding with what the row of its check says. Its own severity takes precedence."""
-        return self._replace(check=check, severity=self.severity or severity, risk=risk)
+        """Returns the finding with what the row of its check says. Its own severity and risk take precedence."""
+        return self._replace(check=check, severity=self.severity or severity, risk=self.risk or risk)
 
     def to_mapping(self) -> dict[str, object]:
         return {name: getattr(self, name) for name in PUBLISHED_FIELDS}
