@@ -26,6 +26,11 @@ class Layout(NamedTuple):
         return f"{self.directory}/etcd.changed"
 
     @property
+    def adoption(self) -> str:
+        """The SQL that gives an adopted server the cluster's roles and passwords. It stays only if that has failed."""
+        return f"{self.directory}/adopt.sql"
+
+    @property
     def ca_certificate(self) -> str:
         return f"{self.directory}/ca.crt"
 

@@ -1,12 +1,17 @@
-"""The steps of `pgctl leave` on this host. Pure. No step deletes PostgreSQL's data.
+"""The steps of `pgctl leave` on this host. Pure. No step deletes PostgreSQL's data, or the last copy of a passphrase.
 
 The agent's configuration goes last, so that an interrupted run is continued.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.config.layout import Layout
+from pgctl.model.backup import Ordinal
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import State
+from pgctl.primitives.units import show_list
 from pgctl.setup.facts import ENTRY_FILES, UNITS, Server
+from pgctl.setup.proxy import programs
 from pgctl.setup.steps import Command, File, Keep, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
@@ -50,13 +55,41 @@ def set_aside(data_dir: str, kept: str) -> Step:
     return Command(("mv", "--no-target-directory", data_dir, kept))
 
 
+def holders_of_keys(cluster: Cluster, own: Collection[Ordinal], name: str) -> list[str]:
+    """Returns the other members that have the keys of all repositories of which the member `name` has them.
+
+    That is known only for a repository that the cluster uses and can read: a member with other keys, or none, reports it.
+    """
+    states = [cluster.backup.of(ordinal) for ordinal in own]
+    if any(not state.checked_at or state.repository_error or name in state.member_errors for state in states):
+        return []
+    others = (each.name for each in cluster.members if each.name != name and each.state == State.RUNNING)
+    return [other for other in others if not any(other in state.member_errors for state in states)]
+
+
+def dispose_of_keys(directory: str, holders: Sequence[str], kept: str) -> tuple[Step, str]:
+    """Returns the step that deletes the keys of the backups, and a sentence about it.
+
+    If no other member is known to have them, it moves them to `kept`, where the next cluster does not replace them.
+    """
+    if holders:
+        have = "has" if len(holders) == 1 else "have"
+        sentence = f"Its copy of the backups' passphrase is deleted. {show_list(holders)} {have} it too."
+        return Command(("rm", "-rf", directory)), sentence
+    return set_aside(directory, kept), (
+        f"It may have the last copy of the backups' passphrase, so that moves to {kept}, with the repository's keys. "
+        "They unlock all data and passwords: store the passphrase elsewhere, and delete that directory."
+    )
+
+
 def remove_files(layout: Layout, pgpass: str, *, watchdog: bool) -> tuple[Step, ...]:
     """Stops etcd, and removes its data and the cluster's secrets. `pgpass` is the agent's password file."""
     files = (layout.ca_key, layout.ca_certificate, layout.key, layout.certificate, layout.request, layout.etcd)
+    passwords = (pgpass, programs.users_file(layout), layout.adoption)
     return (
         systemctl("disable", "--now", "pgctl-etcd", *(("pgctl-watchdog",) if watchdog else ())),
         Command(("rm", "-rf", f"{layout.etcd_data}/member")),
-        Command(("rm", "-f", *files, pgpass, layout.etcd_changed, layout.configuration)),
+        Command(("rm", "-f", *files, *passwords, layout.etcd_changed, layout.configuration)),
     )
 
 

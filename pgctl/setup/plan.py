@@ -100,7 +100,7 @@ def _adopt(adoptee: Adoptee, text: str, layout: Layout) -> tuple[Step, ...]:
     """Creates the roles of `text`, this host's configuration, on a running server, and hands that server to the agent."""
     server = adoptee.server
     roles = configuration.section(text, "postgresql")["authentication"]
-    sql = f"{layout.directory}/adopt.sql"
+    sql = layout.adoption
     statements = "".join(
         f"select 'create role {role['username']}' where not exists "
         f"(select from pg_roles where rolname = '{role['username']}') \\gexec\n"

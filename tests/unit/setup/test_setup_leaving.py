@@ -1,17 +1,21 @@
 """The last host's server becomes a service of the system."""
 
+import getpass
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from pgctl.config.layout import Layout
+from pgctl.model.backup import BackupState, RepositoryState
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.setup import facts, host, leaving
 from pgctl.setup.cli.commands import leave
 from pgctl.setup.facts import Server
 from pgctl.setup.steps import File
+from tests.unit.agent import site
 
 
 def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path, monkeypatch):
@@ -52,3 +56,46 @@ def test_the_operator_learns_that_scheduled_backups_end(tmp_path, command, is_wa
     member = SimpleNamespace(data_dir=str(tmp_path), config_dir="")
     _, fate = leave._hand_over(None, member, (), facts.debian_server("15/main", 5432, str(tmp_path)))
     assert ("nothing takes or expires backups" in fate) == is_warned
+
+
+IN_USE = RepositoryState("/srv/backups", checked_at=1)
+
+
+def dispose_of_keys(tmp_path, backups, *, serves_on=False, archive_command=""):
+    """Returns what `leave` says on b, and the files that have a passphrase afterwards."""
+    for directory in ("data", "data.pgbackrest/second"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "data/postgresql.conf").write_text(f"archive_command = '{archive_command}'\n")
+    for name in ("data.pgbackrest/pgbackrest.conf", "data.pgbackrest/second/pgbackrest.conf"):
+        (tmp_path / name).write_text("repo1-cipher-pass=secret")
+    context = SimpleNamespace(local_time=lambda: datetime(2027, 1, 2, tzinfo=UTC))
+    member = SimpleNamespace(name="b", data_dir=str(tmp_path / "data"), config_dir="")
+    cluster = backups and site.cluster(*"abc", leader="a")._replace(backup=backups)
+    steps, sentence = leave._backup_keys(context, member, cluster, serves_on=serves_on)
+    host.Worker(Layout(str(tmp_path / "pgctl"), owner=getpass.getuser())).run(steps)
+    return sentence, sorted(tmp_path.rglob("pgbackrest.conf"))
+
+
+def test_the_passphrase_of_the_backups_is_deleted_if_another_member_has_it(tmp_path):
+    backups = BackupState(IN_USE, IN_USE._replace(member_errors={"c": "it does not have the keys"}))
+    assert dispose_of_keys(tmp_path, backups) == ("Its copy of the backups' passphrase is deleted. a has it too.", [])
+
+
+@pytest.mark.parametrize(
+    "backups",
+    [
+        pytest.param(None, id="--local"),
+        pytest.param(BackupState(IN_USE), id="the second repository is no longer in use"),
+        pytest.param(BackupState(IN_USE._replace(repository_error="the passphrase is wrong"), IN_USE), id="unreadable"),
+        pytest.param(BackupState(IN_USE._replace(member_errors={"b": "other keys"}), IN_USE), id="it has other keys"),
+    ],
+)
+def test_what_may_be_the_last_copy_of_a_passphrase_is_set_aside_and_named(tmp_path, backups):
+    sentence, left = dispose_of_keys(tmp_path, backups)
+    assert len(left) == 2 and left[0].parent.name == "data.left-20270102T000000.pgbackrest-keys"
+    assert f"moves to {left[0].parent}," in sentence
+
+
+def test_a_last_server_that_archives_keeps_the_passphrase_in_its_place(tmp_path):
+    sentence, left = dispose_of_keys(tmp_path, None, serves_on=True, archive_command="$(pwd -P).pgbackrest/pgbackrest.conf")
+    assert f"stay in {left[0].parent}," in sentence and left[0].parent.name == "data.pgbackrest"

@@ -16,7 +16,7 @@ from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.config import distribution
 from pgctl.model import membership
-from pgctl.model.backup import READ_ONLY_MARK
+from pgctl.model.backup import READ_ONLY_MARK, Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.picture import Source
@@ -43,9 +43,10 @@ _ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave -
 def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> ExitCode:
     """Take this host out of its cluster.
 
-    A primary switches over first. The host's data are set aside. The host can then `join` again, also with another name or
-    address. On the last host, the server becomes an ordinary service of the system, and keeps all its data; that of a
-    standby cluster stays stopped. If a run is interrupted, the next one continues it.
+    A primary switches over first. The host's data are set aside, and its keys and passwords are deleted. The passphrase of
+    the backups is set aside instead if no other member is known to have it. The host can then `join` again, also with
+    another name or address. On the last host, the server becomes an ordinary service of the system, and keeps all its
+    data; that of a standby cluster stays stopped. If a run is interrupted, the next one continues it.
 
     The command ends when the other hosts serve without this one, or when the last server accepts connections again. With
     --local it waits for no other host.
@@ -68,18 +69,21 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     fate = "It has no data."
     known = servers.read(layout.owner)
     handed_over = _handed_over(member, known) if member and has_data else None
+    serves_on = has_data and ((tells and not others and not _is_standby_cluster(cluster)) or handed_over is not None)
     if member and has_data:
-        serves_on = (tells and not others and not _is_standby_cluster(cluster)) or handed_over is not None
         steps, fate = _hand_over(context, member, known, handed_over) if serves_on else _set_aside(context, member)
         if cluster and others:
             _check(context, cluster, name)
-    steps = (*leaving.release_units(servers.hold_files()), *steps)
+    of_keys, fate_of_keys = _backup_keys(context, member, cluster, serves_on=serves_on) if member else ((), None)
+    steps = (*leaving.release_units(servers.hold_files()), *steps, *of_keys)
     pgpass = configuration.section(text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
     cleanup = leaving.remove_files(
         layout, str(pgpass), watchdog=host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
     )
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {fate}")
+    if fate_of_keys:
+        context.print_message(fate_of_keys)
     if without_proxies := services.removal(layout):
         served_elsewhere = others or local or _is_standby_cluster(cluster)
         context.print_message("Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _NO_ADDRESS))
@@ -151,8 +155,32 @@ def _set_aside(context: CommandContext, member: Member) -> tuple[tuple[Step, ...
     place = os.path.realpath(member.data_dir)
     if os.path.ismount(place) or not os.access(os.path.dirname(place), os.W_OK):
         return (), f"Its data stay in {place}, which cannot be renamed: empty it before this host joins another cluster."
-    kept = f"{place}.left-{context.local_time():%Y%m%dT%H%M%S}"
+    kept = _place_aside(context, member)
     return (leaving.set_aside(place, kept),), f"Its data move to {kept}: delete them when you do not need them."
+
+
+def _place_aside(context: CommandContext, member: Member) -> str:
+    return f"{os.path.realpath(member.data_dir)}.left-{context.local_time():%Y%m%dT%H%M%S}"
+
+
+def _keys_directory(member: Member) -> str:
+    return f"{os.path.realpath(member.data_dir)}.pgbackrest"
+
+
+def _backup_keys(
+    context: CommandContext, member: Member, cluster: Cluster | None, *, serves_on: bool
+) -> tuple[tuple[Step, ...], str | None]:
+    """Returns the steps for the passphrase and the keys of the backups, and a sentence about them, if this host has any."""
+    directory = _keys_directory(member)
+    places = {Ordinal.FIRST: directory, Ordinal.SECOND: f"{directory}/{Ordinal.SECOND}"}
+    own = [ordinal for ordinal, place in places.items() if os.path.exists(f"{place}/pgbackrest.conf")]
+    if not own:
+        return (), None
+    if serves_on and _archives(member):
+        return (), f"The passphrase and the keys of the backups stay in {directory}, because archive_command needs them."
+    holders = leaving.holders_of_keys(cluster, own, member.name) if cluster else []
+    step, sentence = leaving.dispose_of_keys(directory, holders, f"{_place_aside(context, member)}.pgbackrest-keys")
+    return (step,), sentence
 
 
 def _handed_over(member: Member, known: Sequence[Server]) -> Server | None:
@@ -168,7 +196,7 @@ def _hand_over(
     if os.path.exists(f"{member.data_dir}/standby.signal"):
         hint = "If it is to serve on, promote it with `pgctl failover`. To set its data aside: pgctl leave --local."
         raise RequestRefused("the last server is a standby", hint=hint)
-    if os.path.exists(f"{os.path.realpath(member.data_dir)}.pgbackrest/{READ_ONLY_MARK}") and _archives(member):
+    if os.path.exists(f"{_keys_directory(member)}/{READ_ONLY_MARK}") and _archives(member):
         hint = "Run `pgctl backup disable` first, or its WAL would fill the disk."
         raise RequestRefused("the server archives to a repository that its cluster does not own", hint=hint)
     steps: tuple[Step, ...] = ()
