@@ -115,7 +115,7 @@ def test_doctor_names_the_checks_that_it_could_not_make(prod):
     prod.member("c", reachable=False)
     said = prod.run("doctor").stderr
     assert "not checked on a, b, because Patroni does not report that: agent-link, alter-system, archive" in said
-    assert "not checked on c, because the agent gives no answer: agent-link, alter-system, agent-version, archive" in said
+    assert "not checked on c, because the agent gives no answer: agent-link, agent-version, alter-system" in said
 
 
 def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):
