@@ -9,7 +9,7 @@ import random
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.sim import generators, modes
+from tests.sim import forecasts, generators, modes
 from tests.sim.generators import FIVE, LEADER, NAMES, OTHER, SYNCHRONOUS, WITNESS, Act, Plan
 from tests.sim.modes import EMPTIED, FREEZE, OPEN, SLOW_CHECKPOINT, SLOW_STORE, STALL, Mode
 
@@ -80,7 +80,7 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     if mode is Mode.SWARM:
         drawn = with_leader_alone(seed, draw(seed, more))
         drawn = with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn)))
-        return replace(with_drains(seed, drawn), questions=QUESTIONS)
+        return replace(forecasts.with_loss_of_leader(seed, with_drains(seed, drawn)), questions=QUESTIONS)
     return generators.draw(seed, mode, more=more)
 
 
