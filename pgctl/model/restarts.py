@@ -1,7 +1,10 @@
 """Which pending restarts may be done, and in which order. The command line and the agents judge alike. Pure."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State
@@ -9,6 +12,9 @@ from pgctl.model.values import json_values
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Wall, parse_int
+
+if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+    from pgctl.model.peer_status import PeerStatus
 
 _FAILED = (State.START_FAILED, State.RESTART_FAILED)
 
@@ -127,6 +133,46 @@ def in_vain(changes: Iterable[PendingParameter]) -> bool:
 def has_to_replay(cluster: Cluster, name: str) -> bool:
     """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
     return bool(waiting(cluster.member(name))) and not shrinking(cluster.leader_member)
+
+
+# --- whether a member has had its turn ------------------------------------------------------------------------------
+#
+# Only a member's own fresh answer shows that. Patroni clears `pending_restart` before it starts the server, answers a second
+# request with "conditions are not satisfied" from then on, and may leave its key at "running" for a `loop_wait`.
+
+
+def serves(answer: PeerStatus) -> bool:
+    """Returns whether the member's server has just answered a query, and is not being restarted."""
+    return answer.state == State.RUNNING and answer.reachable
+
+
+def longest_start(cluster: Cluster) -> float:
+    """Returns the seconds to wait for a server that somebody else starts.
+
+    Patroni tries a server that does not start once in each cycle, and reports "starting" nearly all the time.
+    """
+    return 6 * cluster.settings.loop_wait
+
+
+def has_tried(standby: PeerStatus, leader: Member, *, was_restarted: bool) -> bool:
+    """Returns whether a standby serves with the changes that are pending on the leader.
+
+    Patroni 3.0 does not name them. Its standby stays pending for a lowered limit, so it counts if it `was_restarted`.
+    """
+    if not serves(standby):
+        return False
+    if not standby.report.pending_restart:
+        return True
+    pending = {each.name for each in standby.report.pending_restart_reason or () if not _shrinks(each)}
+    if not standby.report.pending_restart_reason:
+        return was_restarted
+    return pending.isdisjoint(each.name for each in leader.pending_restart_reason)
+
+
+def needs_trial(leader: Member) -> bool:
+    """Returns whether a change is pending on the leader that a standby can try first. It cannot try a lowered limit."""
+    only_lowers = bool(leader.pending_restart_reason) and all(map(_shrinks, leader.pending_restart_reason))
+    return leader.pending_restart and not only_lowers
 
 
 # --- taking turns ---------------------------------------------------------------------------------------------------

@@ -159,11 +159,12 @@ class FleetRestart:
                 cluster = context.read_until(
                     scope, context.deadline(2 * settings.loop_wait), lambda now: not _in_transition(now)
                 )
+            cluster = member_operations.read_picture(context, cluster).cluster
             self._note_failures(cluster)
             try:
                 return cluster, self._checked_members(cluster, patient=True)
             except RequestRefused:
-                now = context.read_cluster(scope)
+                now = member_operations.read_picture(context, context.read_keys(scope)).cluster
                 if context.clock.now() >= deadline or (
                     _progress(now) == _progress(cluster) and not restarts.restarting(now)
                 ):
@@ -180,7 +181,7 @@ class FleetRestart:
         results: Sequence[MemberResult] = ()
         try:
             results = rolling_restart.run(context, cluster, members, self._options)
-            why_stop = _why_stop(context.read_keys(scope, journal=False), results)
+            why_stop = _why_stop(member_operations.read_picture(context, context.read_keys(scope)).cluster, results)
             unseen = None if why_stop else outcome.await_service(context, cluster)
         except PgctlError as error:
             why_stop = None
@@ -228,7 +229,8 @@ class FleetRestart:
         """Returns why another cluster's failed start holds this one back. That one is read again: it may be up by now."""
         for scope, other in tuple(self._failed.items()):
             if scope != cluster.scope and fleet_restarts.held_by(cluster, other):
-                now = self._context.store(scope).read(budget=self._context.budget(), journal=False)
+                keys = self._context.store(scope).read(budget=self._context.budget(), journal=False)
+                now = member_operations.read_picture(self._context, keys).cluster
                 self._note_failures(now)
                 if why := fleet_restarts.held_by(cluster, now):
                     return why

@@ -1,7 +1,7 @@
 """Restarts the servers of one cluster in turn, and says beforehand what that would do."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -11,7 +11,7 @@ from pgctl.cli.operations import forecast, leader_restart, outcome, patroni_limi
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import times
-from pgctl.model import restarts
+from pgctl.model import restarts, states
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
@@ -25,7 +25,7 @@ from pgctl.rest.operations import Restart
 
 _ASK_AGAIN = Seconds(0.3)
 """Time until a member that has just accepted another request reports in the DCS that it restarts."""
-_POLL_INTERVAL = 5.0
+_POLL_INTERVAL = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,8 @@ class RestartOptions:
     switchover: bool = False
     insist: bool = False
     scheduled_at: datetime | None = None
+    leader_only: bool = False
+    """The user has chosen the leader and no standby, so none is expected to try a change before it."""
 
 
 def await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> ExitCode:
@@ -185,8 +187,9 @@ def _take_turns(
                 result = _schedule(context, cluster.scope, member, options, timeout, in_turn=len(members) > 1)
             else:
                 patroni_limits.await_replay(context, cluster, member)
+                done = {each.member for each in results if each.outcome is RequestOutcome.DONE}
                 result = _restart_in_turn(
-                    context, cluster.scope, member, turn, timeout, others, last=member.name not in later
+                    context, cluster.scope, member, turn, timeout, others, done, last=member.name not in later
                 )
             if result.answer is ApiAnswer.WITHDRAWN:
                 why_ended = f"the restart of {member.name} was withdrawn"
@@ -231,6 +234,7 @@ def _restart_in_turn(
     options: RestartOptions,
     timeout: float,
     others: set[str],
+    done: Collection[str],
     *,
     last: bool,
 ) -> MemberResult:
@@ -250,6 +254,8 @@ def _restart_in_turn(
             return MemberResult(member.name, RequestOutcome.SKIPPED, f"{down} did not come up again")
         if cluster is not None and options.pending and (left := _left_alone(cluster, member.name, options, last=last)):
             return left
+        if cluster is not None and (why := _untried(context, cluster, member.name, options, done)):
+            return MemberResult(member.name, RequestOutcome.SKIPPED, why)
         if options.switchover:
             moved = leader_restart.restart(
                 context, scope, member, Instant(until), pending=options.pending, version=options.version
@@ -258,10 +264,39 @@ def _restart_in_turn(
                 return moved
         result = member_operations.restart(context, scope, member, request_body(options), timeout)
         result = explain_result(result, options)
+        if result.outcome is RequestOutcome.ALREADY and options.pending:
+            start_ends = context.clock.now() + restarts.longest_start(cluster) if cluster else until
+            return _await_own_answer(context, member, result, start_ends)
         if not options.pending or result.answer is not ApiAnswer.BUSY or context.clock.now() >= until:
             return result
         others.add(member.name)
         context.clock.sleep(_ASK_AGAIN)
+
+
+def _await_own_answer(context: CommandContext, member: Member, result: MemberResult, until: float) -> MemberResult:
+    """Returns "nothing to do" only once the member serves. Patroni says the same while another run starts its server."""
+    while True:
+        (answer,) = member_operations.ask_status(context, (member,))
+        if restarts.serves(answer):
+            return result
+        if answer.state not in restarts.IN_TRANSITION or context.clock.now() >= until:
+            text = f"it {states.predicate(answer.state)}" if answer.answered else f"it {answer.why_unreachable}"
+            return MemberResult(member.name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
+        context.print_progress(member.name, "waiting for the end of its restart")
+        context.clock.sleep(_ASK_AGAIN)
+
+
+def _untried(
+    context: CommandContext, cluster: Cluster, name: str, options: RestartOptions, done: Collection[str]
+) -> str | None:
+    """Returns why the leader must not restart: it would be the first to try a change that a standby could have tried."""
+    leader = cluster.leader_member
+    if leader is None or leader.name != name or options.insist or options.leader_only or not restarts.needs_trial(leader):
+        return None
+    answers = member_operations.ask_status(context, [each for each in cluster.members if each.name != name])
+    if not answers or any(restarts.has_tried(each, leader, was_restarted=each.name in done) for each in answers):
+        return None
+    return "no standby was seen to run with the pending settings"
 
 
 def _left_alone(cluster: Cluster, name: str, options: RestartOptions, *, last: bool) -> MemberResult | None:
@@ -287,16 +322,21 @@ def _await_replay(context: CommandContext, cluster: Cluster, name: str) -> None:
 
 def await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> tuple[Cluster | None, str | None]:
     """Waits until no server restarts. Returns the cluster if the DCS answers, and a member that is not up in time."""
+    began = context.clock.now()
+    starting: set[str] = set()
     while True:
         try:
-            cluster = context.read_cluster(scope)
+            cluster = member_operations.read_picture(context, context.read_keys(scope)).cluster
         except StoreUnreachable:
             return None, None
         others |= restarts.restarting(cluster)
-        in_transition = restarts.awaited(cluster, others)
-        left = until - context.clock.now()
+        is_seen_restarting = bool(restarts.awaited(cluster, others))
+        if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
+            starting |= {each.name for each in cluster.members if each.state in restarts.IN_TRANSITION}
+        in_transition = restarts.awaited(cluster, others | starting)
+        left = (until if is_seen_restarting else began + restarts.longest_start(cluster)) - context.clock.now()
         if left <= 0 or not in_transition:
-            return cluster, restarts.left_down(cluster, others) or next(iter(in_transition), None)
+            return cluster, restarts.left_down(cluster, others | starting) or next(iter(in_transition), None)
         for name in in_transition:
             context.print_progress(name, "waiting for the end of its restart")
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))

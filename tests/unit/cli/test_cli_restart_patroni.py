@@ -1,12 +1,14 @@
-"""`restart --pending` with a lowered limit on members that run Patroni."""
+"""`restart --pending` on members that run Patroni: lowered limits, and runs that overlap."""
 
 from functools import partial
 
 import pytest
 
+from tests.unit.cli.agent_replies import record_order
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
 
 CRON = ("restart", "--pending", "--force")
+HUGE = {"huge_pages": {"old_value": "try", "new_value": "on"}}
 LOWERED = {"max_connections": {"old_value": "100", "new_value": "90"}}
 
 
@@ -54,3 +56,62 @@ def test_a_standby_alone_cannot_lower_it(prod):
 def test_there_is_no_second_turn_while_the_leader_stays_pending(prod):
     members = Patroni(prod, {}, remote_primary=True)
     assert (prod.run(*CRON).exit_code, members.order) == (1, list("bca"))
+
+
+# --- runs that overlap ---
+
+
+@pytest.fixture
+def all_pending(prod):
+    for name in "abc":
+        role = "primary" if name == "a" else "replica"
+        prod.member(name, role, pending_restart=True, pending_restart_reason=HUGE)
+    return prod
+
+
+def says(prod, name, *states):
+    """Has a member answer with these states in turn, and then stay at the last. Its key stays as it is."""
+    body = prod.agent(name).answers["GET", "/patroni"][1]
+    left = list(states)
+
+    def answer(_):
+        state = left.pop(0) if len(left) > 1 else left[0]
+        return 200, body if state == "running" else {"state": state, "role": "replica", "patroni": body["patroni"]}
+
+    prod.agent(name).answers["GET", "/patroni"] = answer
+
+
+@pytest.mark.parametrize("words", [CRON, (*CRON, "--all")])
+@pytest.mark.parametrize(("end", "code", "rest"), [("start failed", 1, []), ("running", 0, ["c", "a"])])
+def test_nothing_to_do_is_no_turn_while_another_run_starts_the_server(all_pending, words, end, code, rest):
+    order = record_order(all_pending)
+
+    def restart_of_another_run(_):
+        says(all_pending, "b", "starting", "starting", "starting", end)
+        return 503, "restart conditions are not satisfied"
+
+    all_pending.agent("b").answers["POST", "/restart"] = restart_of_another_run
+    assert (all_pending.run(*words).exit_code, order) == (code, rest)
+
+
+@pytest.mark.parametrize("words", [CRON, (*CRON, "--all")])
+def test_a_key_that_still_says_running_does_not_hide_a_failed_start(all_pending, words):
+    order = record_order(all_pending)
+    all_pending.member("b")
+    says(all_pending, "b", "starting", "starting", "starting", "start failed")
+    result = all_pending.run(*words)
+    assert (result.exit_code, order) == (1, []) and " b d" in result.stderr
+
+
+@pytest.mark.parametrize("trouble", ["refusal", "silence"])
+def test_the_primary_is_not_the_first_to_try_a_change(all_pending, trouble):
+    order = record_order(all_pending)
+    for name in "bc":
+        answers = all_pending.agent(name).answers
+        answers["POST", "/restart"] = (403, "Access is denied")
+        answers["GET", "/patroni"][1].update(pending_restart=True, pending_restart_reason=HUGE)
+        if trouble == "silence":
+            all_pending.agent(name).close()
+    result = all_pending.run(*CRON)
+    assert (result.exit_code, order) == (1, []) and "no standby was seen to run with" in " ".join(result.stderr.split())
+    assert (all_pending.run(*CRON, "a").exit_code, order) == (0, ["a"])

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
@@ -65,7 +66,9 @@ def restart(
     if options.is_for_fleet(everything, patterns, words):
         return _restart_fleet(context, patterns, role, wanted, dry_run=dry_run)
     cluster, names = target.read_target(context, words)
-    members = rolling_restart.select_members(cluster, target.select_members(cluster, names, role), wanted)
+    chosen = target.select_members(cluster, names, role)
+    wanted = replace(wanted, leader_only=all(member.name == cluster.leader_name for member in chosen))
+    members = rolling_restart.select_members(cluster, chosen, wanted)
     rolling_restart.check_no_failure(cluster, members, wanted)
     if not members:
         context.print_message(
@@ -102,6 +105,7 @@ def _restart_fleet(
     for other, is_given in {"--scheduled": wanted.scheduled_at, "--insist": wanted.insist, "--any": wanted.any_one}.items():
         if is_given:
             raise UsageError(f"{option} and {other} exclude each other", hint=f"Use {other} on one cluster at a time.")
+    wanted = replace(wanted, leader_only=role in ("leader", "primary", "standby-leader"))
     restart_of_fleet = FleetRestart(context, patterns, role, wanted)
     if dry_run:
         return context.print_output(restart_of_fleet.predict())
