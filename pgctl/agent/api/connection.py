@@ -103,13 +103,16 @@ class Connection:
         return reply
 
     def _head(self, before: bytes = b"") -> Steps[bytes]:
-        """All lines up to the blank one. `before` is the end of the previous line, if there is one."""
+        """All lines up to the blank one, or a request of one line. `before` is the end of the previous line, if any."""
         head = bytearray(before)
         while not head.endswith((b"\r\n\r\n", b"\n\n")):
             line = yield from self.wire.line(_HEAD_LIMIT + 1 - len(head))
             head += line if head else line.lstrip(b"\r\n")  # RFC 9112, 2.2
             if len(head) > _HEAD_LIMIT:
                 raise Refused(*heads.TOO_LARGE)
+            is_first_line = not before and head.count(b"\n") == 1
+            if is_first_line and heads.lacks_version(bytes(head)) and not self.wire.has_input:
+                break
         return bytes(head)
 
     def _requester(self) -> Requester:

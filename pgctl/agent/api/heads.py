@@ -28,6 +28,11 @@ class RequestHead(NamedTuple):
     keeps_connection: bool
 
 
+def lacks_version(first_line: bytes) -> bool:
+    """Whether that line is a whole request, as in HTTP/0.9. A client that sends one waits without a blank line."""
+    return first_line.endswith(b"\n") and len(first_line.split()) < 3
+
+
 def parse_request(head: bytes) -> RequestHead:
     """Parses all lines up to the blank one. Raises Refused."""
     if _AMBIGUOUS.search(head):

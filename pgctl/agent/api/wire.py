@@ -37,6 +37,11 @@ class Wire:
     def allow(self, seconds: float) -> None:
         self._until = Instant(self._clock.now() + seconds)
 
+    @property
+    def has_input(self) -> bool:
+        """Whether bytes have been received that nobody has read yet."""
+        return bool(self._input)
+
     def greet(self) -> Steps[bool]:
         """Makes the TLS handshake, if there is TLS. Whether the client has shown a certificate."""
         if not isinstance(self.socket, ssl.SSLSocket):

@@ -192,6 +192,16 @@ def test_a_client_that_sends_slowly_is_told_and_closed(timed: Site) -> None:
         assert status(drain(wire)) == 408
 
 
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [(b"GET /primary\r\n", 200), (b"GET /primary\n", 200), (b"\r\nGET /replica\r\n", 503), (b"HEAD /primary\r\n", 400)],
+)
+def test_a_request_of_one_line_is_answered_without_a_blank_one(timed: Site, line: bytes, code: int) -> None:
+    with timed.connect() as wire:
+        wire.sendall(line)
+        assert status(drain(wire)) == code
+
+
 def test_a_client_that_drips_is_not_given_more_time(timed: Site) -> None:
     with timed.connect() as wire:
         for piece in (b"GET /primary HTTP/1.1\r\n", b"Host: x\r\n", b"Acc"):
