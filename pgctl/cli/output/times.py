@@ -74,7 +74,9 @@ def to_exact_text(moment: datetime) -> str:
 
 def parse(text: str | None, now: datetime) -> datetime | None:
     """Parses a time to come, and returns None for "now". Raises UsageError."""
-    return _parse((text or "").strip(), now, past=False)
+    words = (text or "").strip()
+    _refuse_capital_m(words)
+    return _parse(words, now, past=False)
 
 
 def parse_past(text: str | None, now: datetime) -> datetime | None:
@@ -83,9 +85,20 @@ def parse_past(text: str | None, now: datetime) -> datetime | None:
     Raises UsageError.
     """
     words = (text or "").strip()
+    _refuse_capital_m(words)
     with suppress(ValueError, OverflowError):
         return (now - _span(words.lower().removeprefix("-").removesuffix(" ago"))).replace(microsecond=0)
     return _parse(words, now, past=True)
+
+
+def _refuse_capital_m(text: str) -> None:
+    """Raises UsageError for a span such as `1M`. After hours, as in `1H30M`, it can only mean minutes."""
+    if found := re.search(r"(?<![\dhH.])(?<![hH] )([\d.]+)\s*M(?![A-Za-z])", text):
+        raise UsageError(
+            f'"{text}" is ambiguous',
+            detail="M can mean minutes or months",
+            hint=f"Write {found[1]}min or {found[1]}month.",
+        )
 
 
 def _span(text: str) -> timedelta:

@@ -131,6 +131,16 @@ def test_an_offset_after_a_date_is_not_taken_for_the_time_of_day():
     assert times.parse_past("2026-12-13-03:00", NOW) == MOMENT
 
 
+@pytest.mark.parametrize("text", ["1M", "-12M", "1 M ago", "1y6M", "1.5M", "+1M", "in 1M"])
+def test_a_capital_m_may_be_a_month(text):
+    assert "is ambiguous" in refusal(times.parse_past, text) and "is ambiguous" in refusal(times.parse, text)
+
+
+@pytest.mark.parametrize(("text", "minutes"), [("1m", 1), ("1 MIN", 1), ("1H30M", 90), ("1month", 30 * 24 * 60)])
+def test_minutes_and_months_that_are_clear(text, minutes):
+    assert (NOW - times.parse_past(text, NOW)).total_seconds() // 60 == minutes
+
+
 def test_a_refusal_names_its_cause():
     assert "is the name of a backup" in refusal(times.parse_past, "20261213-030000F_20261214-030000I")
     assert '"XYZT" is no known time zone' in refusal(times.parse_past, "2026-12-13 03:00:00.123 XYZT")
