@@ -78,14 +78,25 @@ def _simple(table: Table) -> str:
     return f"{drawn}\n"
 
 
+_FORMULA = r'[ "]*[=+@-]'
+"""A spreadsheet computes a cell that begins like this, after it has taken quotes away."""
+_SIGNED_VALUE = r"[+-]([\d.:]+(e[+-]?\d+)?( [\w :.+-]+)?|[Ii]nfinity)?"
+"""A number, an offset or an interval. Programs read these, and they can call no function."""
+
+
 def to_tsv(table: Table, delimiter: str = "\t") -> str:
-    r"""A header and one line a row: backslashes and control characters are written as `\\`, `\t`, `\x1b`."""
+    r"""A header and one line a row: backslashes and control characters are written as `\\`, `\t`, `\x1b`.
+
+    A cell that a spreadsheet would take for a formula begins with a backslash.
+    """
     lines = [delimiter.join(_tsv_cell(cell, delimiter) for cell in row) for row in (table.columns, *table.rows)]
     return "\n".join(lines) + "\n"
 
 
 def _tsv_cell(cell: str, delimiter: str) -> str:
-    return escape(str(cell).replace("\\", "\\\\"), keep="" if delimiter == "\t" else "\t")
+    text = escape(str(cell).replace("\\", "\\\\"), keep="" if delimiter == "\t" else "\t")
+    is_formula = re.match(_FORMULA, text) and not re.fullmatch(_SIGNED_VALUE, text)
+    return f"\\{text}" if is_formula else text
 
 
 _NARROWEST = 12

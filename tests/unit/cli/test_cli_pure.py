@@ -309,6 +309,16 @@ def test_an_empty_table_is_its_header() -> None:
     assert "| A | B |" in formats.draw(Table(("A", "B"), ()))
 
 
+@pytest.mark.parametrize("cell", ["=1+1", "+A1", "-2+3", "@SUM(A1)", ' "=1"', "-1 +cmd|' /C calc'!A0", "-1 +SUM(A1)"])
+def test_no_cell_of_tsv_is_a_formula(cell: str) -> None:
+    assert formats.to_tsv(Table((cell,), ((cell,),))) == f"\\{cell}\n" * 2
+
+
+@pytest.mark.parametrize("cell", ["-1", "-1.5e-07", "+01:00", "-1 days -02:00:00", "-Infinity", "-", "a=b", "db-1"])
+def test_a_signed_value_stays_as_it_is_in_tsv(cell: str) -> None:
+    assert formats.to_tsv(Table((cell,), ())) == f"{cell}\n"
+
+
 def test_values_become_plain() -> None:
     shown = CommandOutput(value=[{"a": (1, 2.5), "b": Lsn(7), "c": None, "ü": Format.TSV}])
     assert formats.format_output(shown, Format.JSON) == '[{"a": [1, 2.5], "b": 7, "c": null, "ü": "tsv"}]\n'
