@@ -18,7 +18,7 @@ from pgctl.cli.output.prompt import Declined
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.config.sections import CtlConfiguration, StoreSection
-from pgctl.dcs import cluster_store, factory
+from pgctl.dcs import cluster_store, factory, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
 from pgctl.model import membership
@@ -82,6 +82,8 @@ class CommandContext:
         """The part of a request for several members that Ctrl-C would leave undone."""
         self.if_interrupted = ""
         """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
+        self.excluded: tuple[str, ...] = ()
+        """The patterns of --exclude."""
         self.relayed_store: RelayedStore | None = None
         """With an access file: what the DCS was last read through."""
         self._has_printed = False
@@ -231,7 +233,7 @@ class CommandContext:
     def read_all_clusters(self) -> tuple[Cluster, ...]:
         """Reads all clusters of the namespace, sorted by name. Raises ConfigError, StoreUnreachable, NoSuchCluster."""
         with self.open_namespace() as store:
-            clusters = cluster_store.read_clusters(store, budget=self.budget())
+            clusters = cluster_store.read_clusters(store, budget=self.budget(), warn=self.warn)
         if not clusters:
             raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
         return clusters
@@ -239,7 +241,7 @@ class CommandContext:
     def cluster_names(self, budget: Seconds) -> tuple[str, ...]:
         """Reads the names of all clusters in the namespace. Raises StoreUnreachable, ConfigError."""
         with self.open_namespace() as store:
-            return tuple(sorted({key.partition("/")[0] for key in store.snapshot(budget=budget).items}))
+            return tuple(sorted(namespace.split(store.snapshot(budget=budget).items)))
 
     def open_namespace(self) -> closing[Store]:
         """Opens the DCS for the keys of all clusters. Raises ConfigError."""

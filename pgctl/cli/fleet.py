@@ -1,19 +1,20 @@
-"""Reads the clusters of the DCS's namespace, for the commands that take `--all` and `--match`."""
+"""Reads the clusters of the DCS's namespace, for the commands that take `--all`, `--match` and `--exclude`."""
 
+import sys
 from collections.abc import Iterator, Sequence
-from fnmatch import fnmatchcase
 from typing import NamedTuple
 
+from pgctl.cli import cluster_patterns
 from pgctl.cli.context import EMPTY_DCS, CommandContext, NoSuchCluster
-from pgctl.dcs import cluster_store
+from pgctl.dcs import cluster_store, namespace
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.dcs.store import Snapshot, Store
+from pgctl.dcs.store import Snapshot
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.spelling import did_you_mean
 
 CURRENT_FOR = 5.0
 """Seconds. If a member's answer were compared with much older keys, a switchover in between would look like a fault."""
 TIME_IS_UP = "--timeout has run out"
+_SETTING = "ctl.exclude_clusters"
 _LEAST_TIME = 0.5
 """Seconds. With less of --timeout left, even a sound member would seem unreachable."""
 
@@ -43,25 +44,31 @@ class Unread(NamedTuple):
 def read(
     context: CommandContext, patterns: Sequence[str], *, journal: bool = True, to_judge: bool = False
 ) -> Iterator[Entry | Unread]:
-    """Yields the clusters whose names match a pattern, or all without one, sorted by name.
+    """Yields the clusters whose names match a pattern, or all without one, sorted by name. Excluded ones are left out.
 
     One request reads all keys. Each cluster is parsed only when it is due, so that thousands need little memory. `to_judge`
     adds the alarms of the DCS, and reads the keys again while the caller takes long. Raises ConfigError, StoreUnreachable,
     and NoSuchCluster for a pattern that matches nothing.
     """
     with context.open_namespace() as store:
-        snapshots = _read_snapshots(context, store)
+        everything = store.snapshot(budget=context.budget())
         read_at = context.clock.now()
-        scopes = _matching(sorted(snapshots), patterns)
+        if everything.is_filtered:
+            context.warn(namespace.FILTERED)
+        snapshots = _split(everything)
+        del everything  # each cluster's keys are freed when it is done
+        scopes = _chosen(context, sorted(snapshots), patterns)
         alarms = ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms if to_judge else ()
         for scope in scopes:
             if to_judge and context.clock.now() - read_at > CURRENT_FOR and not is_time_up(context, CURRENT_FOR):
-                snapshots = _read_snapshots(context, store)
+                snapshots = _split(store.snapshot(budget=context.budget()))
                 read_at = context.clock.now()
             if scope not in snapshots:
                 continue  # it was removed meanwhile
             if (snapshot := snapshots.pop(scope)) is None:
                 yield Unread(scope, "the DCS does not let this login read its keys")
+            elif namespace.is_citus_group(scope):
+                yield Unread(scope, "its name is that of a Citus group, and those are not supported")
             elif to_judge and scope != scopes[0] and is_time_up(context):
                 yield Unread(scope, TIME_IS_UP)
             else:
@@ -74,18 +81,32 @@ def is_time_up(context: CommandContext, needed: float = _LEAST_TIME) -> bool:
     return context.budget() < needed
 
 
-def _read_snapshots(context: CommandContext, store: Store) -> dict[str, Snapshot | None]:
+def _split(snapshot: Snapshot) -> dict[str, Snapshot | None]:
     """Returns the keys of each cluster, or None for one that the DCS hides."""
-    snapshot = store.snapshot(budget=context.budget())
-    readable = {scope: Snapshot(items, snapshot.revision) for scope, items in cluster_store.split(snapshot.items).items()}
+    readable = {scope: Snapshot(items, snapshot.revision) for scope, items in namespace.split(snapshot.items).items()}
     return {**readable, **dict.fromkeys(snapshot.denied)}
 
 
-def _matching(scopes: Sequence[str], patterns: Sequence[str]) -> list[str]:
+def _chosen(context: CommandContext, scopes: Sequence[str], patterns: Sequence[str]) -> list[str]:
+    """Returns the names that match and are not excluded. A person at a terminal is told which are."""
     if not scopes:
         raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
-    for pattern in patterns:  # a mistyped one must not pass for "all is well"
-        if not any(fnmatchcase(scope, pattern) for scope in scopes):
-            hint = did_you_mean(pattern, scopes) or "A pattern is like 'shop-*'. `pgctl list --all` shows the names."
-            raise NoSuchCluster(f'no cluster matches "{pattern}"', hint=hint)
-    return [scope for scope in scopes if not patterns or any(fnmatchcase(scope, pattern) for pattern in patterns)]
+    cluster_patterns.require_matches(patterns, scopes)
+    matching = cluster_patterns.matching_any(patterns, scopes) if patterns else set(scopes)
+    excluded = matching & _excluded(context, scopes)
+    if excluded == matching:
+        detail = f"--exclude or {_SETTING} leaves out {', '.join(sorted(excluded))}"
+        raise NoSuchCluster("every chosen cluster is excluded", detail=detail, hint="Name a cluster after the command.")
+    if excluded and sys.stdout.isatty():
+        context.print_message(f"Excluded: {', '.join(sorted(excluded))}.")
+    return sorted(matching - excluded)
+
+
+def _excluded(context: CommandContext, scopes: Sequence[str]) -> set[str]:
+    """A name of no cluster may be mistyped, and then spares nothing. Clusters that match a wildcard may come and go."""
+    configured = context.configuration().ctl.exclude_clusters
+    cluster_patterns.require_matches(cluster_patterns.plain_names(context.excluded), scopes)
+    for name in cluster_patterns.plain_names(configured):
+        if name not in scopes:
+            context.warn(f'{_SETTING} has "{name}", which is no cluster')
+    return cluster_patterns.matching_any((*context.excluded, *configured), scopes)

@@ -61,6 +61,8 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
                 _refuse_empty(click.get_current_context())
             if parameters.get("everything") or parameters.get("patterns"):  # patronictl has no words for these
                 return function(context, **parameters)
+            if context.excluded:
+                raise UsageError("--exclude needs --all or --match")
             return function(context, **context.complete(name, parameters))
 
         made = _config_file(click.command(name)(run))
@@ -137,8 +139,13 @@ def cluster_and_member(command: F) -> F:
     return first(second(command))
 
 
+def _set_excluded(ctx: click.Context, _: click.Parameter, value: tuple[str, ...]) -> None:
+    if value:
+        ctx.obj.excluded = value
+
+
 def all_clusters(help_text: str) -> Callable[[F], F]:
-    """Adds `--all` and `--match PATTERN`, which the command passes to `is_for_fleet`."""
+    """Adds `--all` and `--match PATTERN`, which the command passes to `is_for_fleet`, and `--exclude PATTERN`."""
     everything = click.option("-a", "--all", "everything", is_flag=True, help=help_text)
     match = click.option(
         "--match",
@@ -148,7 +155,16 @@ def all_clusters(help_text: str) -> Callable[[F], F]:
         shell_complete=choices.clusters,
         help="Like --all, but only clusters with such a name, as in 'shop-*'. May be repeated.",
     )
-    return lambda command: everything(match(command))
+    exclude = click.option(
+        "--exclude",
+        multiple=True,
+        metavar="PATTERN",
+        shell_complete=choices.clusters,
+        callback=_set_excluded,
+        expose_value=False,
+        help="Leave out clusters with such a name, as ctl.exclude_clusters does. May be repeated.",
+    )
+    return lambda command: everything(match(exclude(command)))
 
 
 def is_for_fleet(everything: bool, patterns: Sequence[str], names: Sequence[str] | None) -> bool:

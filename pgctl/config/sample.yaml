@@ -56,6 +56,7 @@ restapi:
   # certfile:  # the client certificate for requests to members
   # keyfile:  # the private key of certfile
   # keyfile_password:  # the password of keyfile
+  # exclude_clusters:  # the names or patterns of clusters that --all and --match leave out
   # authentication:
     # username:  # the account for requests to members; by default restapi.authentication is used
     # password:  # the password of this account

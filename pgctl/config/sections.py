@@ -112,6 +112,8 @@ class CtlSection(NamedTuple):
     """The URLs through which the DCS is read. This field and the next two come from an access file."""
     token: str = ""
     cacert_text: str = ""
+    exclude_clusters: tuple[str, ...] = ()
+    """The patterns of the clusters that `--all` and `--match` leave out."""
 
     @property
     def members_verify(self) -> bool:

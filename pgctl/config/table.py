@@ -86,6 +86,7 @@ TABLE: tuple[ConfigKey, ...] = (
     *_keys("restapi.reader", **_ACCOUNT),
     ConfigKey("restapi.thread_pool_size", "number", ignored="pgctl has no such thread pool"),
     *_keys("ctl", boolean="insecure", text="cacert verify certfile keyfile", secret="keyfile_password"),
+    *_keys("ctl", list="exclude_clusters"),
     *_keys("ctl.authentication", "CTL_", **_ACCOUNT),
     *_keys("etcd", **_ETCD),
     *_keys("etcd3", **_ETCD),

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from pgctl.config.sections import StoreSection
-from pgctl.dcs import keys
+from pgctl.dcs import keys, namespace
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
 from pgctl.model import access_grants, backup, config_owners, drains, events, join_tokens, settings_events
 from pgctl.model import settings as settings_table
@@ -33,8 +33,6 @@ from pgctl.model.values.dcs_servers import DcsServers
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
-_TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
-"""A path is a cluster only if it has one of these keys or a member. Other programs may use the same namespace."""
 _AGAIN = Seconds(0.05)
 
 T = TypeVar("T")
@@ -274,9 +272,11 @@ class ClusterStore:
         """Deletes every key under the cluster's path, and returns their number. It may be repeated.
 
         `initialize` is deleted last, so that an interrupted removal never looks like a cluster that never existed. Each
-        deletion may take the whole budget.
+        deletion may take the whole budget. The keys of another cluster, such as `team/shop` below `team`, stay.
         """
-        keys_present = self._store.snapshot(budget=budget).items
+        items = self._store.snapshot(budget=budget).items
+        of_others = {f"{scope}/{key}" for scope, own in namespace.split(items).items() for key in own}
+        keys_present = items.keys() - of_others
         for key in sorted(keys_present, key=lambda key: (key == keys.INITIALIZE, key)):
             self._store.delete(key, budget=budget)
         return len(keys_present)
@@ -322,28 +322,20 @@ def build_cluster(
     )
 
 
-def read_clusters(store: Store, *, budget: Seconds) -> tuple[Cluster, ...]:
+def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] = lambda _: None) -> tuple[Cluster, ...]:
     """Reads all clusters of a namespace, sorted by name and without event histories. `store` must have no scope.
 
-    Raises StoreUnreachable.
+    It calls `warn` if there may be more. Raises StoreUnreachable.
     """
     snapshot = store.snapshot(budget=budget)
+    if snapshot.is_filtered:
+        warn(namespace.FILTERED)
     if snapshot.denied:
         raise StoreUnreachable(f"the DCS does not let this login read {', '.join(sorted(snapshot.denied))}")
     return tuple(
         ClusterStore(store, scope).cluster_in(Snapshot(items, snapshot.revision), journal=False)
-        for scope, items in sorted(split(snapshot.items).items())
+        for scope, items in sorted(namespace.split(snapshot.items).items())
     )
-
-
-def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
-    """Groups items by cluster, with keys relative to the cluster's path."""
-    found: dict[str, dict[str, Item]] = {}
-    for path, item in items.items():
-        scope, _, key = path.partition("/")
-        if key:
-            found.setdefault(scope, {})[key] = item
-    return {scope: own for scope, own in found.items() if any(key in _TELLING or keys.member_name(key) for key in own)}
 
 
 def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:

@@ -40,6 +40,8 @@ class Snapshot(NamedTuple):
     revision: Revision
     denied: frozenset[str] = frozenset()
     """In the snapshot of a whole namespace: the clusters of which the DCS has refused to show a key."""
+    is_filtered: bool = False
+    """The DCS says that it has left out keys which this login may not read, but not which."""
 
 
 class Applied(NamedTuple):

@@ -59,16 +59,20 @@ class ConsulClient:
         self._access, self._watch_http = access, Http(access.tls, clock=self._clock)
         last.close()
 
-    def read_prefix(self, prefix: str, *, end: Instant) -> Listing:
-        """Reads all keys that start with `prefix`, consistently.
+    def read_prefix(self, prefix: str, *, end: Instant) -> tuple[Listing, bool]:
+        """Reads all keys that start with `prefix`, consistently. Also returns whether Consul says that it has omitted some.
 
-        Consul silently omits keys that the token may not read. So if the result is empty, one key is read by name, which
-        Consul refuses with an error.
+        Consul omits keys that the token may not read, and before version 1.11 it does so silently. So if the result is
+        empty, one key is read by name, which Consul refuses with an error.
         """
-        listing = self._read(prefix, end, recurse=True)
+
+        def read(agent: _Agent) -> tuple[Listing, bool]:
+            return base.Consul.KV(agent).get(prefix, recurse=True, consistency="consistent"), agent.is_filtered
+
+        listing, is_filtered = self._ask(read, end)
         if not listing[1]:
             self.exists(prefix, end=end)
-        return listing
+        return listing, is_filtered
 
     def exists(self, key: str, *, end: Instant) -> bool:
         """Whether the key exists, by a consistent read."""
@@ -201,6 +205,7 @@ class _Agent:
         self._timeout = timeout
         self.status = 0
         self.text = ""
+        self.is_filtered = False
 
     def _send(
         self,
@@ -216,6 +221,7 @@ class _Agent:
         body = data.encode() if data else None
         response = self._pool.request(method, url, body=body, headers=headers, timeout=self._timeout)
         self.status, self.text = response.status, response.body.decode("utf-8", "replace")
+        self.is_filtered = response.headers.get("x-consul-results-filtered-by-acls") == "true"
         if self.status >= 300 and self.status < 400:
             raise ValueError("a redirect")
         # Consul answers every read with an index, even if it finds nothing. A 404 without one is not Consul's.

@@ -96,12 +96,14 @@ class ConsulStore(LeasedStore[Sessions]):
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         end = self._end(budget)
         try:
-            current = self._client.read_prefix(self._base, end=end)
+            current, is_filtered = self._client.read_prefix(self._base, end=end)
         except StoreUnreachable:
             self._service.note_outage()
             raise
         self._service.catch_up(end=end)
-        self._last = messages.read_snapshot(current, self._base, self._sessions.session_ids())
+        self._last = messages.read_snapshot(current, self._base, self._sessions.session_ids())._replace(
+            is_filtered=is_filtered
+        )
         return self._last
 
     def _change(

@@ -102,6 +102,93 @@ def test_every_command_chooses_by_the_same_patterns(pending, command):
     assert first.run(*command, "--match", "app-1", "app-2").exit_code == 2
 
 
+def listed(cluster, *words):
+    return {row["cluster"] for row in cluster.rows("list", *words)}
+
+
+def test_a_pattern_is_read_as_by_a_shell_or_refused(fleet):
+    for pattern in ("app-[^1]", "app-[!1]", "[^s]*[^]1]"):
+        assert listed(fleet[0], "--match", pattern) == {"app-2"}
+    assert listed(fleet[0], "--match", "app-[1^]") == {"app-1"}
+    for pattern in ("app-[![:digit:]]", "app-{1,2}*", "!(shop)*", r"app\-*"):
+        for option in ("--match", "--exclude"):
+            refused = fleet[0].run("list", "--all", option, pattern)
+            assert refused.exit_code == 2 and "is not supported in the pattern" in refused.stderr
+
+
+def exclude_in_file(cluster, patterns):
+    document = yaml.safe_load(cluster.config.read_text())
+    cluster.config.write_text(yaml.safe_dump(document | {"ctl": {"exclude_clusters": patterns}}))
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_every_command_leaves_out_what_is_excluded(pending, command):
+    first = pending[0]
+
+    def chosen(*words):
+        return {row["cluster"] for row in first.rows(*command, *words)}
+
+    assert chosen("--all", "--exclude", "shop", "--exclude", "none-yet-*") == {"app-1", "app-2"}
+    assert chosen("--match", "app-*", "--exclude", "*1") == {"app-2"}
+    exclude_in_file(first, ["app-?"])
+    assert chosen("--all") == {"shop"}
+    nothing = first.run(*command, "--all", "--exclude", "shop")
+    assert nothing.exit_code == 1 and "every chosen cluster is excluded" in nothing.stderr
+    assert first.run(*command, "--exclude", "shop").exit_code == 2
+
+
+def test_cron_is_silent_about_an_excluded_cluster(pending, monkeypatch):
+    pending[1].die()
+    assert pending[0].run(*CRON, "--dry-run").exit_code == 1
+    monkeypatch.setenv("PGCTL_CTL_EXCLUDE_CLUSTERS", "app-2,shop")
+    result = pending[0].run(*CRON)
+    assert (result.exit_code, result.output) == (0, "")
+    assert {each.partition("/")[0] for each in pending[0].restarted} == {"app-1"}
+
+
+def test_a_mistyped_exclusion_is_noticed(pending):
+    first = pending[0]
+    for name in ("shopp", ""):
+        result = first.run(*CRON, "--exclude", name)
+        assert result.exit_code == 1 and f'no cluster matches "{name}"' in result.stderr and not first.restarted
+    exclude_in_file(first, ["shopp"])
+    assert 'ctl.exclude_clusters has "shopp", which is no cluster' in first.run("list", "--all").stderr
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_the_keys_of_other_programs_are_no_cluster(pending, command):
+    first = pending[0]
+    before = first.run(*command, "--all", "-f", "tsv")
+    billing = first.open("billing")
+    for key, value in {"leader": '{"Node": "web1"}', "config": "threads: 8", "members/web1": '{"state": "running"}'}.items():
+        billing.put(key, value, budget=BUDGET)
+    after = first.run(*command, "--all", "-f", "tsv")
+    billing.close()
+    assert after.exit_code == before.exit_code and "billing" not in after.output
+
+
+def test_a_name_with_a_slash_is_a_cluster_of_its_own(fleet, tmp_path):
+    nested = [NamedCluster(tmp_path, scope, []) for scope in ("shop/eu", "team/app", "citus/0")]
+    try:
+        assert listed(fleet[0], "--all") == {"app-1", "app-2", "shop", "shop/eu", "team/app", "citus/0"}
+        problems = {row["cluster"]: row["problems"] for row in fleet[0].rows("list", "--all") if row["problems"]}
+        assert problems == {"citus/0": ["its name is that of a Citus group, and those are not supported"]}
+        assert fleet[0].run("remove", "shop", "--yes", "--confirm-leader", "a").exit_code == 0
+        assert listed(fleet[0], "--match", "shop*") == {"shop/eu"} and nested[0].get("members/a")
+    finally:
+        for each in nested:
+            each.close()
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_filtered_answer_is_said(pending, command, monkeypatch):
+    kind = type(pending[0].store)
+    snapshot = kind.snapshot
+    monkeypatch.setattr(kind, "snapshot", lambda self, budget: snapshot(self, budget=budget)._replace(is_filtered=True))
+    result = pending[0].run(*command, "--all")
+    assert "shop" in result.stdout and result.stderr.count("warning: clusters may be missing: Consul has left out") == 1
+
+
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_cluster_that_the_dcs_hides_is_named_beside_the_others(pending, command, monkeypatch):
     kind = type(pending[0].store)

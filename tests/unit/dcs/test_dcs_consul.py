@@ -3,11 +3,13 @@
 import json
 import subprocess
 import sys
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from pgctl.config.sections import StoreSection
+from pgctl.dcs import factory
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.consul import messages
 from pgctl.dcs.consul import options as consul_options
@@ -15,6 +17,7 @@ from pgctl.dcs.consul import service as consul_service
 from pgctl.dcs.consul.messages import TtlBounds
 from pgctl.model.member import Member, MemberName
 from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.net import Http, Response
 from pgctl.primitives.units import Instant, Seconds
 from tests.unit.dcs.manual_clock import ManualClock
 
@@ -168,3 +171,14 @@ def test_the_library_is_not_imported_before_the_dcs_is_asked_for() -> None:
         "print([name for name in ('consul', 'etcd', 'kazoo', 'requests') if name in sys.modules])"
     )
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+@pytest.mark.parametrize("is_filtered", [True, False])
+def test_a_snapshot_says_whether_consul_has_filtered_it(monkeypatch, is_filtered):
+    """Source: developer.hashicorp.com/consul/api-docs/api-structure, "Results Filtered by ACLs"."""
+    headers = {"x-consul-index": "7"} | ({"x-consul-results-filtered-by-acls": "true"} if is_filtered else {})
+    body = json.dumps([{"Key": "service/shop/leader", "Value": "YQ==", "ModifyIndex": 7}]).encode()
+    monkeypatch.setattr(Http, "request", lambda *_, **__: Response(200, headers, body))
+    with closing(factory.open_store(StoreSection("consul", {}), ManualClock())) as store:
+        snapshot = store.snapshot(budget=Seconds(1))
+    assert (snapshot.items["shop/leader"].value, snapshot.is_filtered) == ("a", is_filtered)

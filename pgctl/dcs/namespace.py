@@ -1,0 +1,73 @@
+"""Finds the clusters among the keys of a namespace. Pure.
+
+Other programs may use the same namespace, and the same names: Consul's manual recommends `service/NAME/leader` to all.
+So a path is a cluster only if one of its keys holds what only a cluster's does. A cluster's name may have slashes.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+
+from pgctl.dcs import keys
+from pgctl.dcs.store import Item
+from pgctl.model import events, settings
+from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import member as member_document
+from pgctl.model.member import Role, State
+from pgctl.model.values import json_values
+
+FILTERED = "clusters may be missing: Consul has left out keys that this token may not read"
+
+
+def _fields(text: str) -> Mapping[str, object]:
+    return json_values.fields(json_values.load(text))
+
+
+def _is_config(text: str) -> bool:
+    """Whether most of its fields are settings. A cluster may have a few more, and another program may have a `ttl`."""
+    names = _fields(text).keys()
+    return 2 * len(names & settings.BY_NAME.keys()) > len(names)
+
+
+def _is_member(text: str) -> bool:
+    member = member_document.read_member("", text)
+    has_known_words = member.role in tuple(Role) and member.state in tuple(State)
+    return has_known_words or (member.conn_url or "").startswith("postgres")
+
+
+_PROOFS: Mapping[str, Callable[[str], bool]] = {
+    keys.INITIALIZE: cluster_documents.is_identifier,
+    keys.CONFIG: _is_config,
+    keys.STATUS: lambda text: "optime" in _fields(text),
+    keys.OPTIME: str.isdigit,
+    keys.SYNC: lambda text: "sync_standby" in _fields(text),
+    keys.HISTORY: lambda text: bool(cluster_documents.read_history(text).lines),
+    keys.FAILSAFE: lambda text: any(str(url).endswith("/patroni") for url in _fields(text).values()),
+    keys.EVENTS: lambda text: bool(events.read(text).events),
+}
+
+
+def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
+    """Groups items by cluster, with keys relative to the cluster's path. Those of no cluster are left out."""
+    clusters: dict[str, dict[str, Item]] = {}
+    for path in sorted(items, key=lambda path: not path.endswith(keys.INITIALIZE)):  # that one is the cheapest to check
+        for scope, key in _readings(path):
+            is_proof = _is_member if keys.member_name(key) else _PROOFS.get(key)
+            if scope not in clusters and is_proof is not None and is_proof(items[path].value):
+                clusters[scope] = {}
+    for path, item in items.items():
+        for scope, key in _readings(path):
+            if scope in clusters:
+                clusters[scope][key] = item
+                break
+    return clusters
+
+
+def _readings(path: str) -> Iterator[tuple[str, str]]:
+    """Yields each way to read a path as a cluster's name and a key, the longest name first."""
+    for slash in reversed(list(re.finditer("/", path))):
+        yield path[: slash.start()], path[slash.end() :]
+
+
+def is_citus_group(scope: str) -> bool:
+    """Whether the name has the form that Patroni gives to the path of a group of Citus."""
+    return re.fullmatch(r".+/\d+", scope) is not None
