@@ -5,6 +5,7 @@ All marks are in one key, so that a conditional write decides between two drains
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.model.values import json_values
@@ -42,6 +43,29 @@ class Drain(NamedTuple):
 
 Drains = Mapping[str, Drain]
 """The marks, by the member's name."""
+
+
+class Closing(Enum):
+    """Which sessions of a drained standby are ended."""
+
+    NONE = auto()
+    IDLE = auto()
+    """Those between two transactions."""
+    JUST_BEGUN = auto()
+    """Also those at the very start of a transaction, for a client that never pauses. It loses hardly any work."""
+    ALL = auto()
+
+
+class Sessions(NamedTuple):
+    """The clients' sessions on a drained standby, after those that were due have been ended."""
+
+    left: int = 0
+    interrupted: tuple[float, ...] = ()
+    """For how many seconds each transaction had run that was ended in its course."""
+    cut: tuple[int, ...] = ()
+    """The pids of the queries whose connection somebody else has closed."""
+    newest_at: float | None = None
+    """When the newest session began, by the agent's monotonic clock."""
 
 
 def moment(seconds: float) -> datetime:

@@ -69,6 +69,10 @@ class NamedMember(NamedTuple):
 
 class EndSessions(NamedTuple):
     in_use: bool = False
+    just_begun: bool = False
+    after_balancers: bool = False
+    """No session is ended while a load balancer may still send clients to the member."""
+    grace: float = 0
 
 
 class Clients(NamedTuple):
@@ -77,6 +81,12 @@ class Clients(NamedTuple):
     left: int
     interrupted: int
     holds_address: bool
+    balancers: tuple[str, ...] | None = None
+    """The addresses of the load balancers that are waited for. An earlier release does not observe them."""
+    short: int = 0
+    """So many of the interrupted transactions had run for less than the grace."""
+    cut: tuple[int, ...] = ()
+    """The pids of the queries whose connection somebody else has closed."""
 
 
 DRAINS_CHANGED = 412

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from pgctl.model import permission as permissions
 from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.drains import Closing, Sessions
 from pgctl.model.events import LostWal
 from pgctl.model.holdups import CHECKPOINT_STEP
 from pgctl.model.hot_pages import Region
@@ -116,6 +117,10 @@ class LocalServer:
         return str(7_000_000_000_000_000_000 + self.world.random.randrange(10**9))
 
     # --- readings -------------------------------------------------------------------------------------------------------
+
+    def end_client_sessions(self, closing: Closing) -> Sessions:
+        """Simulated clients keep no session on a standby."""
+        return Sessions()
 
     def probe(self, budget: float) -> ServerState:
         self._step(budget)

@@ -232,6 +232,10 @@ class RequestHandler:
             return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
+        if request.role_check and not held:
+            self._services.role_checks.note(
+                requester.address, request.role_check, self.clock.now(), passed=found.status == 200
+            )
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(found.status) if hidden else found
 

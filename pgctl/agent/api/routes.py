@@ -129,6 +129,12 @@ class HttpRequest:
         return self.detailed and parse_bool(self.query.get("catalogs")) is not False
 
     @cached_property
+    def role_check(self) -> str:
+        """The path and query of a health check that a drained member fails; empty for any other request."""
+        is_of_role = self.is_health_check and api_health.check(self.path) not in ("", "health")
+        return f"{self.path} {sorted(self.query.items())}" if is_of_role else ""
+
+    @cached_property
     def asks_for_primary(self) -> bool:
         """A health check that only the primary passes."""
         return self.is_health_check and api_health.check(self.path) == "primary"

@@ -1,13 +1,14 @@
 """The services that all threads of the agent use. Jobs, fence and watchdog are not among them."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
+from pgctl.agent.shared.role_checks import RoleChecks
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.config.sections import Configuration
@@ -41,6 +42,7 @@ class SharedServices:
     published_state: PublishedState
     tasks: Tasks
     own: OwnConfiguration
+    role_checks: RoleChecks = field(default_factory=RoleChecks, kw_only=True)
 
     def instance(self) -> Instance:
         """Returns the server with its present settings, for work whose programs end when the agent stops."""

@@ -2,20 +2,32 @@
 
 from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.services import SharedServices
+from pgctl.model.drains import Closing
 from pgctl.model.server import Phase
-from pgctl.postgresql.operations import client_sessions
 from pgctl.primitives import net
 from pgctl.rest.operations import Clients, EndSessions
 
 
 def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Clients:
     """Raises Refused, ServerError."""
+    request = command.body
     view = services.published_state.last_view
     if not view.host.is_drained:
         raise Refused(409, f"{view.me} is not a drained standby")
     proxy = view.settings.proxy
     holds_address = proxy is not None and bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
     if view.server.phase is not Phase.STANDBY:
-        return Clients(0, 0, holds_address)
-    left, interrupted = client_sessions.end(services.instance(), in_use=command.body.in_use)
-    return Clients(left, interrupted, holds_address)
+        return Clients(0, 0, holds_address, balancers=())
+    # A client that is sent away too early comes back through its load balancer.
+    balancers = services.role_checks.unconvinced(services.clock.now()) if request.after_balancers else ()
+    sessions = services.server.end_client_sessions(Closing.NONE if balancers else _closing(request))
+    if sessions.newest_at is not None:
+        services.role_checks.note_session(sessions.newest_at)
+    short = sum(age < request.grace for age in sessions.interrupted)
+    return Clients(sessions.left, len(sessions.interrupted), holds_address, balancers, short, sessions.cut)
+
+
+def _closing(request: EndSessions) -> Closing:
+    if request.in_use:
+        return Closing.ALL
+    return Closing.JUST_BEGUN if request.just_begun else Closing.IDLE

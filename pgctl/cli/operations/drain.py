@@ -3,7 +3,7 @@
 The mark is stored first, and reserves the drain. The member's agent then publishes tags, and the existing rules do the rest.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -20,7 +20,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.values.proxy import READ_CHECK
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
-from pgctl.primitives.units import Seconds, show_count, show_duration
+from pgctl.primitives.units import Seconds, show_count, show_duration, show_list
 from pgctl.rest import operations
 from pgctl.rest.operation import Operation, Q
 from pgctl.rest.operations import DRAINS_CHANGED, BeginDrain, Clients, EndSessions, NamedMember
@@ -29,8 +29,10 @@ from pgctl.verdict.reading import Reading
 
 _STEP_WITHIN = 120.0
 _POLL_INTERVAL = Seconds(0.5)
-_BALANCERS_WITHIN = Seconds(2.0)
-"""The load balancers have so many seconds to notice that a health check has another answer."""
+_BALANCERS_WITHIN = 480.0
+"""Seconds. The agent waits for at most twelve checks of a load balancer, which are at most 35 s apart."""
+_IDLE_FIRST = 3.0
+"""For so many seconds only idle sessions are ended, because a pooler replaces those without an error for its client."""
 _ATTEMPTS = 5
 """So often a mark is written while other drains change the key."""
 _CONTENDED = "other drains keep beginning or ending"
@@ -135,28 +137,61 @@ def _role_left(name: str, reading: Reading) -> str | None:
 def _send_clients_away(context: CommandContext, cluster: Cluster, name: str, grace: float) -> None:
     """Ends the member's sessions. Only then does the virtual address leave, because that cuts the sessions through it."""
 
-    def end_sessions(*, in_use: bool = False) -> Clients:
+    def end_sessions(request: EndSessions) -> Clients:
         problem = f"could not end the sessions on {name}"
         member = _member(cluster, name)
-        return member_operations.ask(context, member, operations.END_SESSIONS, EndSessions(in_use), otherwise=problem)
+        clients = member_operations.ask(context, member, operations.END_SESSIONS, request, otherwise=problem)
+        cut.update(clients.cut)
+        return clients
 
+    cut: set[int] = set()
     context.print_progress(name, "it gets no new readers, and is not promoted or synchronous")
-    context.clock.sleep(_BALANCERS_WITHIN)
-    grace_ends = context.clock.now() + grace
+    deadline = context.deadline(_BALANCERS_WITHIN)
+    while (clients := end_sessions(EndSessions(after_balancers=True))).balancers:
+        awaited = f"the load balancer at {show_list(clients.balancers)}"
+        if context.clock.now() >= deadline:
+            raise OutcomeUnknown(f"the command stopped waiting for {awaited}")
+        context.print_progress(name, f"waiting until {awaited} has noticed")
+        context.clock.sleep(_POLL_INTERVAL)
+    if clients.balancers is None:
+        context.warn(f"the agent of {name} is too old to observe load balancers: they may send readers for some more checks")
+    began = context.clock.now()
     deadline = context.deadline(grace + _STEP_WITHIN)
-    while (clients := end_sessions(in_use=context.clock.now() >= grace_ends)).left:
+    while clients.left:
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the command stopped waiting for {show_count(clients.left, 'session')} on {name}")
         context.print_progress(name, f"waiting up to {show_duration(grace)} for {show_count(clients.left, 'session')}")
         context.clock.sleep(_POLL_INTERVAL)
-    if clients.interrupted:
-        context.warn(f"{show_count(clients.interrupted, 'transaction')} on {name} outlasted --grace, and had to be ended")
+        waited = context.clock.now() - began
+        clients = end_sessions(EndSessions(in_use=waited >= grace, just_begun=waited >= _IDLE_FIRST, grace=grace))
+    context.warn(*_casualties(name, clients, len(cut)))
     _change_mark(context, cluster, name, operations.COMPLETE_DRAIN)
     if clients.holds_address:
         stays = f"pgctl-proxy.service on {name} has not given up the virtual address"
-        _await(context, cluster.scope, lambda _: stays if end_sessions().holds_address else None)
-        context.clock.sleep(_BALANCERS_WITHIN)
+        _await(context, cluster.scope, lambda _: stays if end_sessions(EndSessions()).holds_address else None)
+        _await(context, cluster.scope, partial(_address_untaken, name))
         context.print_progress(name, "the virtual address has left its host")
+
+
+def _casualties(name: str, clients: Clients, cut: int) -> Iterator[str]:
+    """Yields a warning for each way in which clients have lost work."""
+    if cut:
+        yield (
+            f"{show_count(cut, 'transaction')} on {name} outlasted the connection: a load balancer or the client closed it. "
+            "HAProxy does that with `on-marked-down shutdown-sessions`, whatever --grace says"
+        )
+    if long := clients.interrupted - clients.short:
+        yield f"{show_count(long, 'transaction')} on {name} outlasted --grace, and had to be ended"
+    if clients.short:
+        yield f"{show_count(clients.short, 'transaction')} on {name} began during --grace, and had to be ended with it"
+
+
+def _address_untaken(name: str, reading: Reading) -> str | None:
+    """Returns a reason while no other host has the virtual address. One whose agent does not answer may have it."""
+    proxy = reading.picture.cluster.settings.proxy
+    others = [each for each in (proxy.hosts if proxy else ()) if each != name]
+    is_taken = any(not _answers(reading, each) or reading.by_name[each].report.holds_address for each in others)
+    return None if is_taken or not others else "no other host has taken the virtual address"
 
 
 def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> str:

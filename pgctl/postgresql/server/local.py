@@ -11,6 +11,7 @@ from typing import Self
 
 from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.clone_plan import ClonePlan
+from pgctl.model.drains import Closing, Sessions
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, RejectedParameter, State
@@ -37,6 +38,7 @@ from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.operations import (
     bootstrap,
     checkpoint,
+    client_sessions,
     clone,
     host_files,
     reclone,
@@ -198,6 +200,10 @@ class Server:
         fails.
         """
         return self._configuration.rejected_of(document, with_own=with_own)
+
+    def end_client_sessions(self, closing: Closing) -> Sessions:
+        """Ends those sessions of a standby's clients. Any thread may call it. Raises ServerError."""
+        return client_sessions.end(self.configured(), closing)
 
     def forecast_change(self, patch: Mapping[str, object]) -> ChangeForecast:
         """Returns what a patch of the cluster-wide `postgresql` section would do to this server.

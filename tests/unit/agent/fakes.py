@@ -18,6 +18,7 @@ from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
+from pgctl.agent.shared.role_checks import RoleChecks
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
@@ -540,6 +541,7 @@ def rest_services(host: MemberConfig, clock: Clock | None = None) -> SimpleNames
         lease=lease,
         promise=promise,
         published_state=PublishedState("prod", host, clock.now(), clock.wall(), lease, promise, Tasks(clock)),
+        role_checks=RoleChecks(),
         client=FakeMembers(),
         server=SimpleNamespace(positions=refuse_positions),
     )

@@ -1032,3 +1032,11 @@ def test_members_and_name_servers_that_hang_delay_no_health_check_and_no_ping(mo
         finally:
             released.set()
             site.server.stop()
+
+
+def test_a_drain_waits_only_for_the_checks_that_depend_on_the_role(timed: Site) -> None:
+    timed.lead()
+    for path, awaited in ((b"/health", ()), (b"/replica", ()), (b"/read-only", ("127.0.0.1",))):
+        for _ in range(3):
+            timed.send(b"GET " + path + b" HTTP/1.0\r\n\r\n")
+        assert timed.services.role_checks.unconvinced(timed.services.clock.now()) == awaited
