@@ -5,10 +5,13 @@ from contextlib import closing
 
 import pytest
 
+from pgctl.cli import members_on_host
 from pgctl.cli.relayed_store import RelayedStore
 from pgctl.config.sections import CtlSection
+from pgctl.primitives import net, resolver
 from pgctl.primitives.clock import SystemClock
 from pgctl.rest.client import MemberClient
+from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import BUDGET
 
 
@@ -45,3 +48,44 @@ def test_an_access_file_prefers_an_agent_that_passes_on_the_drains(prod, monkeyp
     with closing(MemberClient(CtlSection())) as client:
         store = RelayedStore([prod.agent(name).url for name in "ab"], "prod", client, SystemClock())
         assert "drains" in store.snapshot(budget=30).items
+
+
+def on_host(host, names, **clusters):
+    """Each cluster has one member, as name@server or name@server@agent. `names` are those that DNS knows."""
+
+    def cluster(scope, name, server, agent=None):
+        urls = {"conn_url": f"postgres://{server}:5432/postgres", "api_url": f"http://{agent or server}:8008/patroni"}
+        return site.changed(site.cluster(name, leader=name), name, **urls)._replace(scope=scope)
+
+    def aliases(name):
+        return frozenset([name]) if name[0].isdigit() else names.get(name) and frozenset(names[name])
+
+    read = [cluster(scope, *member.split("@")) for scope, member in clusters.items()]
+    members, doubts = members_on_host.select(read, host, aliases)
+    return [each.scope for each in members], doubts
+
+
+def test_a_host_is_also_known_by_the_address_of_an_agent_on_it():
+    clusters = {"prod": "a@db1@10.0.0.1", "shop": "a@10.0.0.1", "blog": "a@10.0.0.2"}
+    assert on_host("db1", {"db1": ["192.0.2.1"]}, **clusters) == (["prod", "shop"], ())
+
+
+@pytest.mark.parametrize(
+    ("names", "other", "doubt"),
+    [
+        ({}, "a@10.0.0.1", '"db1" could not be resolved'),
+        ({"db1": ["192.0.2.1"]}, "a@pg.internal", '"pg.internal" could not be resolved'),
+        ({"db1": ["192.0.2.1"]}, "db1@10.0.0.1", "db1 of shop has that name, and the other address 10.0.0.1"),
+    ],
+)
+def test_a_member_that_may_be_on_the_host_is_a_doubt(names, other, doubt):
+    assert on_host("db1", names, prod="a@db1", shop=other) == (["prod"], (doubt,))
+
+
+def test_the_name_that_debian_gives_its_own_host_finds_a_member_by_its_address(prod, monkeypatch):
+    monkeypatch.setattr(resolver, "addresses", lambda name, _within=None: ("127.0.1.1",) if name == "db1" else (name,))
+    monkeypatch.setattr(net, "is_own_address", lambda address: address == "192.0.2.1")
+    for number, name in enumerate("abc", 1):
+        urls = {"conn_url": f"postgres://192.0.2.{number}:5432/postgres", "api_url": None}
+        prod.put(f"members/{name}", {**prod.get(f"members/{name}"), **urls})
+    assert [row["member"] for row in prod.rows("undrain", "--host", "db1", "--no-wait")] == ["a"]
