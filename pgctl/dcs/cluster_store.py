@@ -19,7 +19,7 @@ from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.config_owners import Change
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.drains import Drain
-from pgctl.model.events import Journal
+from pgctl.model.events import Event, Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
 from pgctl.model.identity import ClusterId
@@ -175,20 +175,21 @@ class ClusterStore:
         outcome = self.write_config(document, expect=cluster.revision("config"), budget=budget)
         if isinstance(outcome, Applied):
             with suppress(PgctlError):  # the change stands, and the leader records it without its author
-                self._record_change(cluster, document, at, by or self._author(), deadline)
+                stored = cluster_documents.read_config(self.config_text(document)) or {}
+                author = by or self._author()
+                self._record(lambda journal: settings_events.recorded(journal, cluster, stored, at, author), deadline)
         return outcome
 
-    def _record_change(self, before: Cluster, document: Mapping[str, object], at: str, by: str, deadline: Instant) -> None:
-        """Adds a change of the settings to the event history, which the leader may be writing at the same time."""
+    def _record(self, change: Callable[[Journal], Journal], deadline: Instant) -> None:
+        """Changes the event history, which the leader may be writing at the same time."""
         clock = self._store.clock
-        stored = cluster_documents.read_config(self.config_text(document)) or {}
         while (left := deadline - clock.now()) > 0:
             half = Seconds(left / 2)
             item = self._store.snapshot(budget=half).items.get(keys.EVENTS)
             if item is None:
                 return
             journal = events.read(item.value)
-            wanted = settings_events.recorded(journal, before, stored, at, by)
+            wanted = change(journal)
             if wanted == journal or isinstance(self.write_journal(wanted, expect=item.revision, budget=half), Applied):
                 return
             clock.sleep(_AGAIN)
@@ -253,10 +254,19 @@ class ClusterStore:
         """Writes the state of the backups. It is compared, so that only one member begins each run."""
         return self._store.put(keys.BACKUP, json_values.dump(backup.to_mapping(state)), expect=expect, budget=budget)
 
-    def change_drain(self, cluster: Cluster, name: str, drain: Drain | None, *, budget: Seconds) -> WriteResult:
-        """Stores or removes one member's mark, if all marks are still those of that reading."""
+    def change_drain(
+        self, cluster: Cluster, name: str, drain: Drain | None, *, budget: Seconds, by: str = ""
+    ) -> WriteResult:
+        """Writes a member's mark, or with None removes it, if the marks are those of that reading. Records who did that."""
         marks = {member: mark for member, mark in {**cluster.drains, name: drain}.items() if mark is not None}
-        return self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
+        at = events.stamp(self._store.clock.wall())
+        deadline = Instant(self._store.clock.now() + budget)
+        outcome = self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
+        if isinstance(outcome, Applied) and marks.keys() != cluster.drains.keys():
+            event = Event(at, "undrain" if drain is None else "drain", target=name, by=by or self._author())
+            with suppress(PgctlError):  # the change stands
+                self._record(lambda journal: events.added(journal, event), deadline)
+        return outcome
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the plan of a major upgrade. It is compared, because two members may decide at once."""

@@ -132,6 +132,8 @@ WORDINGS: Mapping[str, Wording] = {
     ),
     "pause": Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
     "resume": Wording(("Maintenance mode was turned off.",)),
+    "drain": Wording(("The drain of {target} began, which takes it out of service.", "A drain began.")),
+    "undrain": Wording(("The drain of {target} was ended.", "A drain was ended.")),
     "settings": Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
     "agent": Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
     "joined": Wording(("{member} joined the cluster.",)),

@@ -137,6 +137,13 @@ def stamp(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
+def added(journal: Journal, event: Event) -> Journal:
+    """Returns the event history with that event in its place by time. One that has not begun stays as it is."""
+    if not journal.known or event in journal.events:
+        return journal
+    return journal._replace(events=trimmed(sorted((*journal.events, event), key=lambda each: each.at)))
+
+
 def refusal(journal: Journal, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
     last = next((event for event in reversed(journal.events) if event.what == "agent" and event.member == member), None)

@@ -99,6 +99,8 @@ EVENTS = (
     new_leader("upgrade", why="to PostgreSQL 17", refused=_PAUSE, by=_ALICE),
     event("pause", "", by=_ALICE),
     event("resume", "", by=_ALICE),
+    event("drain", "", target="db3", by=_ALICE),
+    event("undrain", "", target="db3", by=_ALICE),
     event("settings", "", why="postgresql.parameters.max_connections 100 -> 200", by=_ALICE),
     event("agent", "db3", failed="could not listen on 192.0.2.3:8008: Address already in use"),
     event("agent", "db3"),

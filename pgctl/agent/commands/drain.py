@@ -26,7 +26,8 @@ def begin(executor: CommandExecutor, command: Command[BeginDrain], view: View) -
     if request.dry_run:
         return Reply(200, "nothing was changed")
     stays_complete = drain.complete and cluster.leader_name != request.member
-    return _store(executor, cluster, request.member, drain._replace(until=now + request.seconds, complete=stays_complete))
+    drain = drain._replace(until=now + request.seconds, complete=stays_complete)
+    return _store(executor, cluster, request.member, drain, command.requested_by)
 
 
 def complete(executor: CommandExecutor, command: Command[NamedMember], _view: View) -> Reply:
@@ -36,14 +37,14 @@ def complete(executor: CommandExecutor, command: Command[NamedMember], _view: Vi
         return Reply(409, f"{name} is not being drained")
     if cluster.leader_name in (None, name) or (cluster.synchronous and cluster.sync.lists(name)):
         return Reply(409, f"the cluster still needs {name}")
-    return _store(executor, cluster, name, cluster.drains[name]._replace(complete=True))
+    return _store(executor, cluster, name, cluster.drains[name]._replace(complete=True), command.requested_by)
 
 
 def end(executor: CommandExecutor, command: Command[NamedMember], _view: View) -> Reply:
-    return _store(executor, executor.read_cluster(), command.body.member, None)
+    return _store(executor, executor.read_cluster(), command.body.member, None, command.requested_by)
 
 
-def _store(executor: CommandExecutor, cluster: Cluster, name: str, drain: Drain | None) -> Reply:
-    if isinstance(executor.store.change_drain(cluster, name, drain, budget=executor.budget()), Rejected):
+def _store(executor: CommandExecutor, cluster: Cluster, name: str, drain: Drain | None, by: str) -> Reply:
+    if isinstance(executor.store.change_drain(cluster, name, drain, budget=executor.budget(), by=by), Rejected):
         return Reply(DRAINS_CHANGED, "another drain has begun or ended meanwhile")
     return Reply(200, f"{name} is {drain or 'not drained'}")

@@ -249,7 +249,7 @@ class CommandExecutor:
         if (why := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, why)
         if name in cluster.drains:
-            written = self.store.change_drain(cluster, name, None, budget=self.budget())
+            written = self.store.change_drain(cluster, name, None, budget=self.budget(), by=command.requested_by)
             if not isinstance(written, Applied):
                 return Reply(409, "another drain has begun or ended meanwhile")
         request = cluster.failover_request

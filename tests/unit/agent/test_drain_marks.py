@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgctl.model import events
 from tests.unit.agent.command_client import CommandClient
 
 BEGIN = {"step": "begin", "member": "a", "seconds": 60}
@@ -26,3 +27,13 @@ def test_a_request_beside_the_drain_of_c(leader, path, body, status, marked):
     reply = client.order("POST", path, body)
     assert (reply and reply.status) == status
     assert "".join(client.executor.read_cluster().drains) == marked
+
+
+def test_the_begin_and_the_end_of_a_drain_are_in_the_event_history_once():
+    client = CommandClient()
+    client.write("leader", "b")
+    client.write("events", events.write(events.Journal(known=True)))
+    for step in ("begin", "begin", "complete", "end", "end"):
+        assert client.order("POST", "/drain", BEGIN | {"step": step}).status == 200
+    recorded = client.executor.read_cluster().journal.events
+    assert [(event.what, event.target) for event in recorded] == [("drain", "a"), ("undrain", "a")]
