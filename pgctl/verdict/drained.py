@@ -14,6 +14,7 @@ from pgctl.verdict.reading import Reading
 
 OF_ABSENCE = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "replay", "unfit"})
 """These checks have findings about a member while its host goes down, is down, or comes back."""
+_IN_SERVICE = "It serves and may be promoted, while somebody may think that its host can go down."
 
 
 def may_be_absent(reading: Reading) -> set[str]:
@@ -32,13 +33,20 @@ def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
 
 
 def forgotten(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports the marks that are overdue, and those that have no effect."""
     for name, drain in cluster.drains.items():
-        if reading.now.timestamp() >= drain.until:
+        answer = reading.by_name.get(name)
+        if answer is not None and answer.answered and answer.patroni:
+            problem = f"{name} is marked as drained, but runs Patroni, which ignores that"
+            yield Finding(problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_IN_SERVICE)
+        elif reading.now.timestamp() >= drain.until:
+            is_back = answer is not None and answer.answered
+            undrain = reading.command("undrain", name, *(() if is_back else ("--no-wait",)))
             longer = reading.command("drain", name, "--for", "1h")
             yield Finding(
                 f"{name} is still drained, and was due back at {show_moment(drains.moment(drain.until))}",
                 f"it is {drain}",
-                f"run `{reading.command('undrain', name)}`, or `{longer}` if the work continues",
+                f"run `{undrain}`, or `{longer}` if the work continues",
                 name,
             )
 

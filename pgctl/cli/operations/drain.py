@@ -13,7 +13,8 @@ from pgctl.cli.doctor import survey
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import outcome, switchover
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
-from pgctl.model import membership
+from pgctl.dcs.store import Rejected
+from pgctl.model import agent_advice, membership
 from pgctl.model.cluster import Cluster
 from pgctl.model.drains import Drain
 from pgctl.model.failover_request import FailoverRequest
@@ -45,8 +46,8 @@ def check(context: CommandContext, scope: str, name: str, planned: tuple[str, ..
         raise reading.store_error
     cluster = reading.picture.cluster
     refused = f"{name} of {scope} cannot be drained"
-    if name not in cluster.drains:
-        answer = reading.by_name.get(name)
+    answer = reading.by_name.get(name)
+    if name not in cluster.drains or (answer is not None and answer.answered and answer.patroni):
         if answer is None or not answer.answered:
             raise RequestRefused(refused, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
         request = BeginDrain(name, 1, tuple(cluster.drains), dry_run=True)
@@ -110,7 +111,7 @@ def _switch_over(context: CommandContext, reading: Reading, name: str) -> None:
     if result.code is ExitCode.UNKNOWN:
         raise OutcomeUnknown(problem, hint=context.if_interrupted)
     if result.code is not ExitCode.DONE:
-        _change_mark(context, cluster, name, operations.END_DRAIN)
+        _remove_mark(context, cluster.scope, name)
         raise PgctlError(f"{name} of {cluster.scope} was not drained", detail=problem)
     if unseen := outcome.await_service(context, cluster):
         raise OutcomeUnknown(f"the command stopped waiting, because {unseen}", hint=context.if_interrupted)
@@ -202,7 +203,7 @@ def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> st
             hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
             _await(context, scope, partial(_still_absent, name), hint)
         context.sent_requests.append(f"end of the drain of {name}")
-        _change_mark(context, context.read_cluster(scope), name, operations.END_DRAIN)
+        _remove_mark(context, scope, name)
     result = f"{name} of {scope} is {'no longer' if name in cluster.drains else 'not'} drained"
     if not wait:
         return f"{result}."
@@ -275,6 +276,20 @@ def _change_mark(context: CommandContext, cluster: Cluster, name: str, operation
         result = _send(context, cluster, name, operation, NamedMember(name))
         if result.status != DRAINS_CHANGED:
             return _require(result, f"could not change the drain of {name}")
+    raise RequestRefused(_CONTENDED, hint="Try again.")
+
+
+def _remove_mark(context: CommandContext, scope: str, name: str) -> None:
+    """Removes the mark through an agent, or else in the DCS itself: all members may be down, or run Patroni again."""
+    for _ in range(_ATTEMPTS):
+        cluster = context.read_cluster(scope)
+        result = _send(context, cluster, name, operations.END_DRAIN, NamedMember(name))
+        is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
+        if result.outcome is RequestOutcome.DONE or is_denied or context.relayed_store is not None:
+            if result.status != DRAINS_CHANGED:
+                return _require(result, f"could not end the drain of {name}")
+        elif not isinstance(context.store(scope).change_drain(cluster, name, None, budget=context.budget()), Rejected):
+            return None
     raise RequestRefused(_CONTENDED, hint="Try again.")
 
 
