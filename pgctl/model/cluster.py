@@ -101,6 +101,10 @@ class Cluster(NamedTuple):
         """The leader's own document; None without a leader or without its key."""
         return self.member(self.leader.name) if self.leader else None
 
+    def why_tagged(self, name: str, tag: str) -> str:
+        """Returns why that member has a tag that a drain sets too. The text follows the member's name."""
+        return "is drained" if self.is_drained(name) else f"has the tag {tag}"
+
     def is_drained(self, name: str) -> bool:
         """Returns whether a drain keeps that member out of service now.
 

@@ -255,7 +255,7 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
     elif member.withdrawn:
         yield Blocker(Reason.WITHDRAWN, member.withdrawn)
     elif member.tags.nofailover:
-        yield Blocker(Reason.NOFAILOVER, "has the tag nofailover")
+        yield Blocker(Reason.NOFAILOVER, cluster.why_tagged(member.name, "nofailover"))
     if member.watchdog_failed:
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
     if member.replay_hangs and not _accepts_losses(election):

@@ -28,6 +28,8 @@ def may_be_synchronous(member: Configured) -> bool:
 
 def obstacle(cluster: Cluster, member: Member) -> str | None:
     """Returns why the present leader cannot make this member synchronous, or None. The text follows the member's name."""
+    if member.tags.nosync:
+        return cluster.why_tagged(member.name, "nosync")
     if own := _own_obstacle(member):
         return own
     upstream = member.tags.replicatefrom or member.name

@@ -71,7 +71,7 @@ def select_member(
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
         if member not in able:
-            why = "is tagged nofailover" if member in others else "is the leader, and continues to serve"
+            why = cluster.why_tagged(name, "nofailover") if member in others else "is the leader, and continues to serve"
             hint = f"Others are {', '.join(each.name for each in able)}." if able else "Add a member to restore on."
             raise PgctlError(f"{name} {why}", hint=hint)
         return member

@@ -23,11 +23,17 @@ class Line(NamedTuple):
 
     verdict: Verdict
     document: Mapping[str, object]
+    drained: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        """A drain is no finding, so the verdict's own summary does not name it."""
+        return f"{self.verdict.summary} Drained: {', '.join(self.drained)}." if self.drained else self.verdict.summary
 
 
 def line(reading: Reading) -> Line:
     verdict = judge.judge(reading)
-    return Line(verdict, verdict_view.render(reading, verdict).value)
+    return Line(verdict, verdict_view.render(reading, verdict).value, tuple(reading.known.drains if reading.known else ()))
 
 
 def unread_line(scope: str, why: str) -> Line:
@@ -49,10 +55,11 @@ def in_order(lines: Iterable[Line]) -> list[Line]:
 def render(lines: Sequence[Line]) -> CommandOutput:
     """Returns the output. The totals come last, because the first rows of a long table scroll out of sight."""
     verdicts = [each.verdict for each in lines]
-    cells = tuple((each.scope, each.level, _first_words(each.failover), each.summary) for each in verdicts)
+    summaries = {each.verdict.scope: each.summary for each in lines}
+    cells = tuple((each.scope, each.level, _first_words(each.failover), summaries[each.scope]) for each in verdicts)
     table = Table(("Cluster", "Level", "Failover", "Summary"), cells, narrow=Narrow(prose=3))
     rows = tuple(
-        (each.scope, each.level, str(bool(each.failover.candidates)).lower(), each.failover.text, each.summary)
+        (each.scope, each.level, str(bool(each.failover.candidates)).lower(), each.failover.text, summaries[each.scope])
         for each in verdicts
     )
     is_well = all(each.level is Level.HEALTHY for each in verdicts)

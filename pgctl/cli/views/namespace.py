@@ -29,6 +29,7 @@ class ClusterRow(NamedTuple):
     problems: tuple[str, ...] = ()
     pending_restart: tuple[str, ...] | None = None
     """The members that `restart --pending` would restart."""
+    drained: tuple[str, ...] | None = None
     leads: bool | None = None
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
@@ -50,6 +51,7 @@ def row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
         cluster.settings.pause,
         tuple(problems),
         tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
+        tuple(cluster.drains),
         membership.is_leading(leader) and cluster.leader_name in seen,
     )
 
@@ -93,6 +95,9 @@ def render(found: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     if any(each.pending_restart for each in found):
         columns["Pending restart"] = lambda each: len(each.pending_restart or ()) or ""
         narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), prose=len(_COLUMNS) - 1)
+    if any(each.drained for each in found):
+        columns["Drained"] = lambda each: ", ".join(each.drained or ())
+        narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), prose=len(_COLUMNS) - 1)
     cells = tuple(tuple(str(show(each)) for show in columns.values()) for each in found)
     table = Table(tuple(columns), cells, _RIGHT, " All clusters ", narrow)
     value = [{name: field for name, field in each._asdict().items() if name != "leads"} for each in found]

@@ -89,3 +89,25 @@ def test_the_name_that_debian_gives_its_own_host_finds_a_member_by_its_address(p
         urls = {"conn_url": f"postgres://192.0.2.{number}:5432/postgres", "api_url": None}
         prod.put(f"members/{name}", {**prod.get(f"members/{name}"), **urls})
     assert [row["member"] for row in prod.rows("undrain", "--host", "db1", "--no-wait")] == ["a"]
+
+
+@pytest.mark.parametrize("status", [501, 401, 503], ids=["Patroni", "Patroni with a password", "an agent without the DCS"])
+def test_the_mark_is_removed_although_no_agent_can_do_that(prod, status):
+    prod.put("drains", {"b": {"by": "alice", "until": 2**33, "complete": True}, "d": {"by": "bob"}})
+    for agent in prod.agents.values():
+        agent.answers["POST", "/drain"] = (status, "")
+    assert "it runs Patroni" in prod.run("drain", "b").stderr
+    assert "pgctl undrain prod b --no-wait" in prod.run("doctor", "prod").stdout
+    assert prod.run("undrain", "prod", "b", "--no-wait").exit_code == 0
+    assert list(prod.get("drains")) == ["d"]
+
+
+def test_a_drain_shows_among_all_clusters_and_in_a_refusal(prod):
+    prod.put("drains", {"b": {"by": "alice", "until": 2**33, "complete": True}})
+    prod.member("b", tags={"nofailover": True, "nosync": True})
+    prod.agent("b").answers["GET", "/patroni"][1].update(tags={"nofailover": True, "nosync": True})
+    assert prod.rows("list", "--all")[0]["drained"] == ["b"]
+    assert "Drained" in prod.run("list", "--all").stdout
+    assert "Drained: b." in prod.run("status", "--all", "-f", "tsv").stdout
+    refusal = prod.run("switchover", "--candidate", "b", "--dry-run")
+    assert refusal.exit_code == 1 and "b is drained" in refusal.stdout + refusal.stderr

@@ -65,11 +65,12 @@ def test_programs_get_values(several: FakeCluster) -> None:
         "paused": False,
         "problems": [],
         "pending_restart": [],
+        "drained": [],
     }
     assert found[0]["leader"] is None and found[0]["problems"] == ["the cluster has no leader", "v is stopped"]
     header, *rows = several.run("list", "--all", "-f", "tsv").stdout.splitlines()
     assert header.split("\t") == list(found[0]) and len(rows) == 3
-    assert rows[2] == "prod\ta\t3\t3\t3\t1000\tfalse\t\t"
+    assert rows[2] == "prod\ta\t3\t3\t3\t1000\tfalse\t\t\t"
 
 
 def test_it_judges_as_the_list_of_one_cluster(several: FakeCluster) -> None:
