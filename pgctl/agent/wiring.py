@@ -31,7 +31,7 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import analyzer, prewarm, reconnect, removed_members
+from pgctl.agent.workers import analyzer, dcs_servers, prewarm, reconnect, removed_members
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -241,6 +241,7 @@ class Agent:
             start_refusal.task(services),
             *removed_members.tasks(services),
             *(task for tasks_of in self._extensions.tasks for task in tasks_of(services)),
+            *dcs_servers.tasks(services),
         ]
 
     def reload(self) -> tuple[str, ...]:

@@ -37,6 +37,7 @@ def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iter
 def read_etcd_members(context: CommandContext) -> tuple[tuple[EtcdStatus, ...], float]:
     """Returns the members of the cluster's own etcd, if any, and the seconds since they were polled."""
     if context.relayed_store is not None:
-        return context.relayed_store.poll_etcd(context.budget())
+        reading = context.relayed_store.poll_servers(context.budget())
+        return reading.etcd_members, reading.etcd_age
     etcd = context.own_etcd
     return votes().read(context, etcd) if etcd else (), 0.0

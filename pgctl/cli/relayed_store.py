@@ -14,7 +14,6 @@ from pgctl.model import api_answers
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.peer_status import AccessProblem
-from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.threads import Call
@@ -103,10 +102,9 @@ class RelayedStore(Store):
         self._last = Snapshot(items, Revision(self._last.revision + 1 if self._last else 1))  # it counts the readings
         return self._last
 
-    def poll_etcd(self, budget: Seconds) -> tuple[tuple[EtcdStatus, ...], float]:
-        """Has an agent poll the members of etcd, and returns them with their age in seconds. Raises as `snapshot` does."""
-        reading = self._read(budget, schema.DCS_WITH_ETCD)
-        return reading.etcd_members, reading.etcd_age
+    def poll_servers(self, budget: Seconds) -> RelayedReading:
+        """Returns a reading for which an agent has polled the servers of the DCS. Raises as `snapshot` does."""
+        return self._read(budget, schema.DCS_WITH_ETCD)
 
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
         return self._alarms

@@ -1,5 +1,6 @@
 """The document in which an agent passes a reading of the DCS on to the holder of an access file. Pure."""
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.dcs import keys
@@ -9,6 +10,7 @@ from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
 from pgctl.model.values import json_values, secret_settings
+from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
 from pgctl.model.values.etcd_status import EtcdStatus
 
 _AS_STORED = frozenset({
@@ -31,6 +33,8 @@ class RelayedReading(NamedTuple):
     """The agent has polled `etcd_members` so many seconds ago."""
     has_drains: bool = True
     """An earlier release leaves out the key `drains`."""
+    dcs: DcsServers = NOT_REPLICATED
+    """The servers of a DCS that `pgctl setup` does not run. They are as old as `etcd_age` says."""
 
 
 def write(reading: RelayedReading) -> str:
@@ -48,6 +52,7 @@ def write(reading: RelayedReading) -> str:
             "etcd_members": [member._asdict() for member in reading.etcd_members],
             "etcd_age_s": round(reading.etcd_age, 3),
             "has_drains": reading.has_drains,
+            "dcs": reading.dcs._asdict() | {"servers": [server._asdict() for server in reading.dcs.servers]},
         }
     )
 
@@ -73,7 +78,25 @@ def read(text: str) -> RelayedReading | None:
         tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
         json_values.seconds(document.get("etcd_age_s", _POLLED_EVERY)) or 0.0,
         json_values.flag(document.get("has_drains")),
+        _read_dcs(json_values.fields(document.get("dcs"))),
     )
+
+
+def _read_dcs(fields: Mapping[str, object]) -> DcsServers:
+    if not fields:
+        return DcsServers(unknown="the agent does not pass on the servers of the DCS")
+    servers = (
+        DcsServer(
+            str(row.get("name")),
+            str(row.get("address")),
+            next((health for health in Health if health == row.get("health")), Health.UNCHECKED),
+            str(row.get("why")),
+            json_values.texts(row.get("hosts")),
+            json_values.texts(row.get("members")),
+        )
+        for row in json_values.rows(fields.get("servers"))
+    )
+    return DcsServers(str(fields.get("product")), tuple(servers), json_values.text(fields.get("unknown")))
 
 
 def _public_value(key: str, value: str) -> str | None:

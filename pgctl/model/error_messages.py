@@ -34,7 +34,9 @@ class Subject(StrEnum):
 
 NOT_REPEATED = (Subject.JOB, Subject.REQUEST, Subject.METHOD, Subject.SCRIPT)
 """The agent may never run such work again, so a reload ends its failures."""
-OPTIONAL_TASKS = frozenset({"analyze", "DCS watch", "etcd leader", "end of refusal", "removed members", "last backup"})
+OPTIONAL_TASKS = frozenset(
+    {"analyze", "DCS watch", "DCS servers", "etcd leader", "end of refusal", "removed members", "last backup"}
+)
 """These tasks only speed up, tidy up or inform. The cluster serves, fails over and keeps its data without them."""
 
 

@@ -14,8 +14,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.trials import Trial
-from pgctl.model.values.etcd_status import largest
-from pgctl.primitives.units import show_bytes
 from pgctl.rest import certificates
 from pgctl.verdict import (
     cluster,
@@ -25,8 +23,10 @@ from pgctl.verdict import (
     members,
     observed,
     parameters,
+    promises,
     promotion,
     proxies,
+    quorum,
     scheduled,
     serving,
     trials,
@@ -101,53 +101,14 @@ def _failsafe(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def _etcd_members(reading: Reading) -> Iterator[Finding]:
-    for vote in reading.votes:
-        if vote.problem:
-            gone = reading.command("forget", vote.name)
-            remedy = (
-                f"on the host of {vote.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk is full. "
-                f"If the host is permanently lost, run `{gone}`"
-            )
-            yield Finding(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
-
-
-def _etcd_quorum(reading: Reading) -> Iterator[Finding]:
-    """Checks that etcd can keep a quorum. Another check warns of a cluster with only one member."""
-    have = {vote.name for vote in reading.votes}
-    others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
-    print_line = "run `pgctl token new` here, and the line that it prints on"
-    if len(have) == 1 and others:
-        yield Finding("etcd has only one member", f"etcd does not run on {', '.join(others)}", f"{print_line} each of them")
-    if len(have) == 2:
-        evidence = "a quorum is more than half of the members, so both have to answer"
-        where = others[0] if others else "a third host. A small one is enough, if you add --witness"
-        yield Finding("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
-
-
-def _etcd_size(reading: Reading) -> Iterator[Finding]:
-    if largest(reading.votes) > _MUCH_ETCD:
-        evidence = (
-            f"its database has {show_bytes(largest(reading.votes))}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
-        )
-        remedy = (
-            "run `etcdctl defrag` on one host after another. "
-            "Take the values for --endpoints, --cacert, --cert and --key from /etc/pgctl/etcd.conf"
-        )
-        yield Finding("etcd is nearly full", evidence, remedy)
-
-
 _START_ETCD = (
     "run `systemctl restart pgctl-etcd` on the hosts, because more than half of etcd's members must run. "
     "If too many hosts are permanently lost, run `pgctl reset-votes --dry-run` on one that is left"
 )
-_NO_QUORUM = "Without a quorum etcd stops, and no member can be promoted."
+_NO_QUORUM = "Without a quorum the DCS stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
 _NOT_DONE = "Its work may not have been done, and it may fail again when it is needed."
-_MOST_ETCD = 2 * 1024**3
-"""Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
-_MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 _PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
 
@@ -174,7 +135,7 @@ CHECKS = (
     Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.",
           serving.wraparound, _RISK, needs="pgctl_version"),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
-          stored(cluster.candidate), _RISK),
+          stored(promises.no_candidate), _RISK),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
@@ -192,9 +153,11 @@ CHECKS = (
           partial(failures.of_work, Subject.OPTIONAL_TASK), needs="errors"),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.",
           members.replay, _PROBLEM, needs="wal"),
-    Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
-    Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
-    Check("vote", _WARNING, "A full etcd refuses writes, and then no standby can be promoted.", _etcd_size, _RISK),
+    Check("vote", _WARNING, _NO_QUORUM, quorum.lost_etcd_members, _PROBLEM),
+    Check("vote", _WARNING, _NO_QUORUM, quorum.lost_servers, _RISK),
+    Check("vote", _WARNING, _NO_QUORUM, quorum.few_etcd_members, _RISK),
+    Check("vote", _WARNING, "A full etcd refuses writes, and then no standby can be promoted.", quorum.full_etcd, _RISK),
+    Check("quorum", _WARNING, "If that host fails, writes fail until an operator helps.", stored(promises.no_quorum), _RISK),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK, needs="disk"),
     Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK, needs="disk"),
     Check("disk", _WARNING, "Once it is full, the server cannot write there.", observed.volumes, _RISK, needs="volumes"),
@@ -222,6 +185,7 @@ CHECKS = (
           partial(promotion.subscriptions, synchronous=True), _RISK, needs="pgctl_version"),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN,
           partial(promotion.subscriptions, synchronous=False), needs="pgctl_version"),
+    Check("local-commits", _WARNING, "A failover can lose these commits.", stored(promises.local_commits)),
     Check("untried", _WARNING, "A missing locale or library would not be noticed.", trials.untried),
     Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.",
           promotion.unlogged_tables, needs="failed_trials"),
@@ -253,7 +217,7 @@ CHECKS = (
 def merged(added: Iterable[Check]) -> list[Check]:
     """Returns `CHECKS`, with the added checks in their places."""
     places = {check.id: place for place, check in enumerate(CHECKS)}
-    return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(places)))
+    return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(CHECKS)))
 
 
 def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:

@@ -264,22 +264,6 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
     return f" (its slot is kept for {show_duration(cluster.settings.member_slots_ttl)} after that)"
 
 
-def candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Checks that a standby could take over if the leader failed now."""
-    outcome = reading.outcome
-    if cluster.leader_name is None or outcome.candidates or reading.in_doubt:
-        return
-    alone = len(cluster.members) < 2 and not membership.silent(cluster)
-    evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(outcome.blockers.items()) if blocker)
-    yield Finding(
-        f"no member could take over from {cluster.leader_name}",
-        "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        agent_advice.start(cluster, "", reading.answers) if alone else reading.explanation(),
-        severity=Severity.WARNING if alone else None,
-        follows=(("standby", ""),),
-    )
-
-
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
     reported = availability.problems_by_member(reading.picture).keys()

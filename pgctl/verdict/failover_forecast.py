@@ -1,14 +1,17 @@
 """Says whether an automatic failover would work now, who would be promoted, and what could be lost. Pure."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from pgctl.model import hazards, promotion_losses
-from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.promotion_losses import Kind, Loss
 from pgctl.primitives.units import show_bytes, show_duration, show_list
-from pgctl.verdict import failures
+from pgctl.verdict import promises
+from pgctl.verdict.observation import Seen
+from pgctl.verdict.promises import Promise, Result
 from pgctl.verdict.reading import Reading
+
+_MOST_TOPICS = 2
 
 
 class Failover(NamedTuple):
@@ -19,61 +22,39 @@ class Failover(NamedTuple):
     lossless: bool = False
 
 
-WITHOUT_ANSWERS = Failover("unknown: the agents give no answer")
+WITHOUT_ANSWERS = Failover(f"unknown: {promises.NO_ANSWERS}")
 
 
 def failover(reading: Reading) -> Failover:
     """Predicts what an automatic failover would do if the leader's host were lost now, with all that runs on it."""
-    cluster = reading.cluster
-    if cluster is None:
-        # The DCS may be unreachable only from here. A member that reads it knows of a leader.
-        unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
-        is_outage = bool(unlocked) and all(unlocked) and not reading.listening
-        return Failover(
-            "not possible while the DCS does not answer" if is_outage else "unknown: this host cannot read the DCS"
-        )
-    if cluster.settings.pause:
-        return Failover("off: the cluster is in maintenance mode")
+    results = promises.evaluate(reading)
+    for condition, seen, why in results:
+        if seen is Seen.UNKNOWN:
+            return Failover(f"unknown: {why}")
+        if seen is Seen.FAILS and condition.denial is not None:
+            return Failover(condition.denial.format(why=why, leader=reading.last_leader))
+    of_readiness = [result for result in results if result.condition.promise is Promise.READY]
+    of_data = [result for result in results if result.condition.promise is Promise.NO_LOSS]
+    caveats = " and ".join(result.why for result in of_readiness if result.seen is Seen.FAILS)
+    text = f"{_describe_candidates(reading)} ({_describe_losses(reading, of_data)})"
+    if caveats:
+        text += f", but {caveats}"
+    if topics := [result.condition.topic for result in promises.assumed(results)]:
+        more = len(topics) - _MOST_TOPICS
+        text += f"; not checked: {', '.join(topics[:_MOST_TOPICS])}{f' and {more} more' if more > 0 else ''}"
+    return Failover(text, reading.outcome.candidates, lossless=all(result.seen is Seen.HOLDS for result in of_data))
+
+
+def _describe_candidates(reading: Reading) -> str:
     outcome = reading.outcome
-    if not outcome.blockers:  # every standby has an entry there, even an eligible one
-        has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
-        return Failover(f"not possible: {'no standby reports to the DCS' if has_standby else 'there is no standby'}")
-    if reading.answers and not any(answer.answered for answer in reading.answers):
-        return WITHOUT_ANSWERS
-    if not outcome.candidates and reading.in_doubt:
-        return Failover("unknown: " + "; ".join(reading.in_doubt.values()))
-    if not outcome.candidates:
-        blockers = sorted(outcome.blockers.items())
-        reasons = (f"{name} {'is drained' if cluster.is_drained(name) else why.text}" for name, why in blockers if why)
-        return Failover("not possible: " + "; ".join(reasons))
-    if cluster.alarms:
-        return Failover(f"not possible: {cluster.alarms[0].problem}")
-    if cluster.leader_name and (shortfall := reading.quorum_without(cluster.leader_name)):
-        return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
-    if cluster.leader_name and reading.quorum_without(cluster.leader_name, *reading.votes_in_doubt):
-        return Failover(f"unknown: it needs etcd on {' and '.join(reading.votes_in_doubt)}, whose host does not answer")
-    if reading.votes and 2 * sum(not vote.problem for vote in reading.votes) <= len(reading.votes):
-        return Failover("unknown: too few members of etcd answer for a quorum")
-    return _ready_failover(reading, cluster, outcome)
-
-
-def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Failover:
-    """Describes a failover that would work: who would be promoted, and what could be lost."""
     wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
     awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
     ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
     if unheard := [name for name in outcome.candidates if name in reading.by_name and not reading.by_name[name].answered]:
-        ready += f", by what {show_list(unheard)} told the DCS up to {show_duration(cluster.settings.ttl)} ago"
-
-    leader = reading.by_name.get(reading.last_leader)
-    candidate = reading.statuses.get(outcome.candidates[0])
-    hazard = candidate and (
-        hazards.of_promotion(cluster, candidate, leader) or failures.of_promotion(reading, candidate.name)
-    )
-    losses = promotion_losses.of_failover(leader.report if leader else None, candidate, keeps_commits=outcome.lossless)
-    loss = _describe_losses(cluster, losses, _known_loss(reading, outcome))
-    caveat = f", but {candidate.name} {hazard}" if candidate is not None and hazard else ""
-    return Failover(f"{ready} ({loss}){caveat}", outcome.candidates, lossless=not losses)
+        ready += (
+            f", by what {show_list(unheard)} told the DCS up to {show_duration(reading.picture.cluster.settings.ttl)} ago"
+        )
+    return ready
 
 
 def _known_loss(reading: Reading, outcome: Outcome) -> int:
@@ -82,15 +63,18 @@ def _known_loss(reading: Reading, outcome: Outcome) -> int:
     return min(outcome.behind, max(lag.receive or 0, lag.at_least))
 
 
-def _describe_losses(cluster: Cluster, losses: tuple[Loss, ...], behind: int) -> str:
-    """Says what the failover could lose. `behind` are the bytes of WAL that the winner is known to lack."""
-    if not losses:
-        return "synchronous: no data loss"
-    clauses = ", and ".join(_describe_loss(loss, behind) for loss in losses)
-    if not any(loss.kind is Kind.COMMITS for loss in losses):
+def _describe_losses(reading: Reading, of_data: Sequence[Result]) -> str:
+    """Says what the failover could lose."""
+    failed = {result.condition: result.why for result in of_data if result.seen is Seen.FAILS}
+    if not failed:
+        return "synchronous: no data loss" if all(result.seen is Seen.HOLDS for result in of_data) else "synchronous"
+    keeps_commits = promises.SYNCHRONOUS not in failed and promises.COMMITS_WAIT not in failed
+    behind = _known_loss(reading, reading.outcome)
+    clauses = ", and ".join(_describe_loss(loss, behind) for loss in promises.losses(reading, keeps_commits=keeps_commits))
+    if keeps_commits:
         return f"synchronous, but {clauses}"
-    if cluster.synchronous and cluster.local_commits:
-        return f"{cluster.local_commits} lowers synchronous_commit: {clauses}"
+    if reading.picture.cluster.synchronous and promises.COMMITS_WAIT in failed:
+        return f"{failed[promises.COMMITS_WAIT]}: {clauses}"
     return f"asynchronous: {clauses}"
 
 

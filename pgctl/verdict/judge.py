@@ -15,11 +15,12 @@ from pgctl.model.picture import Source
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
-from pgctl.verdict import checks, commits, drained, kept_data, promotion, proxies, scheduled, sites, trials
+from pgctl.verdict import checks, commits, drained, kept_data, promises, promotion, proxies, quorum, scheduled, sites, trials
 from pgctl.verdict.checks import Extension, Impact
 from pgctl.verdict.failover_forecast import WITHOUT_ANSWERS, Failover, failover
 from pgctl.verdict.finding import Finding, Severity
-from pgctl.verdict.reading import CURRENT, Reading
+from pgctl.verdict.promises import Result
+from pgctl.verdict.reading import Reading
 from pgctl.verdict.sites import SiteLoss
 
 COMMITS = "Commits"
@@ -62,6 +63,8 @@ class Verdict(NamedTuple):
     risks: tuple[Finding, ...] = ()
     advice: tuple[Finding, ...] = ()
     site_losses: tuple[SiteLoss, ...] = ()
+    conditions: tuple[Result, ...] = ()
+    """What was seen of each condition that `failover` rests on."""
 
     @property
     def headline(self) -> str:
@@ -104,7 +107,7 @@ def judge(reading: Reading) -> Verdict:
         *drained.lines(reading),
         *(line for extension in feature_extensions for line in extension.lines(reading)),
         *_fast_failover_line(reading),
-        *_dcs_line(reading),
+        *quorum.line(reading),
         *kept_data.lines(reading),
         *trials.lines(reading),
         *((f"Site {loss.site}", loss.text) for loss in site_losses),
@@ -112,7 +115,7 @@ def judge(reading: Reading) -> Verdict:
     # The level and the summary follow from the other fields, so they are filled in last.
     draft = Verdict(
         reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice, site_losses
-    )
+    )._replace(conditions=promises.evaluate(reading))
     if (why_unknown := _why_writes_unknown(reading, draft.writes)) is not None:
         return _as_unknown(draft, why_unknown)
     outage_checks = {check.id for check in table if check.is_outage}
@@ -132,6 +135,7 @@ def document(verdict: Verdict) -> dict[str, object]:
         "summary": verdict.summary,
         "writes": {"work": verdict.writes.work, "why": verdict.writes.why},
         "failover": {"ready": bool(verdict.failover.candidates), **verdict.failover._asdict()},
+        "conditions": [result.to_mapping() for result in verdict.conditions],
         "lines": dict(verdict.lines),
         **({"sites": [loss._asdict() for loss in verdict.site_losses]} if verdict.site_losses else {}),
         "findings": [{**finding.to_mapping(), "impact": impact} for impact, findings in by_impact for finding in findings],
@@ -317,17 +321,6 @@ def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
     if obstacle := fast_failover.obstacle(cluster):
         return (("Fast failover", f"not in effect: {obstacle}"),)
     return (("Fast failover", f"in effect, after {show_duration(cluster.settings.silence)} of silence"),)
-
-
-def _dcs_line(reading: Reading) -> tuple[tuple[str, str], ...]:
-    if reading.cluster is None:
-        return (("DCS", "does not answer"),)
-    if not reading.votes:
-        return ()
-    answering = sum(not vote.problem for vote in reading.votes) - len(reading.votes_in_doubt)
-    age = f", {show_duration(reading.votes_age)} ago" if reading.votes_age > CURRENT else ""
-    unknown = f"; unknown on {', '.join(reading.votes_in_doubt)}" if reading.votes_in_doubt else ""
-    return (("etcd", f"{answering} of {len(reading.votes)} members{age}{unknown}"),)
 
 
 # --- the last change of the leader ------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from pgctl.model.failover_outcome import Outcome
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import Picture, Source
 from pgctl.model.values import json_values
+from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.errors import Failure, PgctlError
@@ -82,7 +83,7 @@ class Reading:
     answers: tuple[PeerStatus, ...] = ()
     host: LocalAgent | None = None
     votes: tuple[EtcdStatus, ...] = ()
-    """The members of etcd, if it runs on the cluster's own hosts."""
+    """The members of etcd, if `pgctl setup` runs it on the cluster's own hosts."""
     listening: frozenset[str] = frozenset()
     """The agents of these members do not answer, and their servers do."""
     last: Cluster | None = None
@@ -90,9 +91,11 @@ class Reading:
     own_etcd: bool = False
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
     votes_age: float = 0.0
-    """An agent has polled `votes` so many seconds ago."""
+    """`votes` or `dcs` were polled so many seconds ago."""
     failover_delay: FailoverDelay | None = None
     """Only `pgctl doctor` asks the DCS for it."""
+    dcs: DcsServers = NOT_REPLICATED
+    """The servers of the DCS, or why they are unknown, if there are no `votes`."""
 
     @cached_property
     def picture(self) -> Picture:
@@ -158,11 +161,25 @@ class Reading:
         return answer.dcs_unseen_for > settings.loop_wait
 
     @cached_property
-    def votes_in_doubt(self) -> tuple[str, ...]:
-        """The members of etcd that answered an earlier poll, and whose hosts give no sign of life now."""
+    def dcs_servers(self) -> DcsServers:
+        """The servers of the DCS, whoever runs it. An earlier poll does not vouch for a host that is silent now."""
+        dcs = DcsServers("etcd", tuple(map(_as_server, self.votes))) if self.votes else self.dcs
+        if self.votes_age <= CURRENT:
+            return dcs
         silent = (each.name for each in self.picture.members.values() if each.source is Source.NONE)
         lost = {name for name in silent if name not in self.by_name or not self.by_name[name].unserved}
-        return tuple(vote.name for vote in self.votes if self.votes_age > CURRENT and not vote.problem and vote.name in lost)
+        doubted = (
+            each._replace(health=Health.IN_DOUBT, why="its host does not answer")
+            if each.health is Health.UP and each.is_lost_with(lost)
+            else each
+            for each in dcs.servers
+        )
+        return dcs._replace(servers=tuple(doubted))
+
+    @property
+    def votes_in_doubt(self) -> tuple[str, ...]:
+        """The hosts of the DCS's servers that may have been lost just now."""
+        return tuple(server.place for server in self.dcs_servers.having(Health.IN_DOUBT))
 
     def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
@@ -189,12 +206,13 @@ class Reading:
         return outcome._replace(blockers={**outcome.blockers, **doubted})
 
     def quorum_without(self, *names: str) -> str | None:
-        """Returns how etcd would lose its quorum with the hosts of these members, or None if it would keep it."""
-        answering = {vote.name for vote in self.votes if not vote.problem}
-        left = answering.difference(names)
-        if left == answering or len(left) > len(self.votes) // 2:
+        """Returns how the DCS would lose its quorum with these hosts, or None unless that is certain."""
+        dcs = self.dcs_servers
+        not_down = (Health.UP, Health.IN_DOUBT, Health.UNCHECKED)
+        left = dcs.having(*not_down, without=names)
+        if left == dcs.having(*not_down) or len(left) >= dcs.quorum:
             return None
-        return f"etcd would lose its quorum: {len(left)} of its {len(self.votes)} members would be left"
+        return f"{dcs.product} would lose its quorum: {len(left)} of its {len(dcs.servers)} members would be left"
 
     def explanation(self, name: str = "") -> str:
         """Returns the command that says why that member does what it does, or without a name why all do."""
@@ -203,3 +221,8 @@ class Reading:
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))
+
+
+def _as_server(vote: EtcdStatus) -> DcsServer:
+    """`pgctl setup` names each member of etcd after its host's member."""
+    return DcsServer(vote.name, vote.url, Health.DOWN if vote.problem else Health.UP, vote.problem, members=(vote.name,))

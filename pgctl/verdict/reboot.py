@@ -13,9 +13,11 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
 from pgctl.model.picture import Source
-from pgctl.verdict import commits, failover_forecast, failures, judge
+from pgctl.model.values.dcs_servers import NOT_REPLICATED
+from pgctl.verdict import commits, failover_forecast, failures, judge, quorum
 from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level
+from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading
 
 VOTES_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
@@ -30,7 +32,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
     shortfall = reading.quorum_without(name, *reading.votes_in_doubt, *cluster.drains)
     if name == cluster.leader_name:
-        failover = failover_forecast.failover(replace(reading, votes=()))  # etcd has a sentence of its own
+        failover = failover_forecast.failover(replace(reading, votes=(), dcs=NOT_REPLICATED))  # the quorum is `shortfall`
         role = _of_leader(reading, cluster, failover)
     else:
         role = _of_standby(reading, cluster, name)
@@ -42,6 +44,12 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         *((shortfall,) if shortfall else ()),
         *_of_proxies(reading, cluster, name),
     )
+
+
+def unchecked(reading: Reading, name: str) -> tuple[str, ...]:
+    """Returns a sentence for each blocker that could not be looked for. Consent is given with that qualification."""
+    seen, why = quorum.without(reading, name, *reading.picture.cluster.drains)
+    return (f"whether the DCS keeps its quorum without it, because {why}",) if seen is Seen.NOT_CHECKED else ()
 
 
 def drain_blockers(reading: Reading, name: str) -> tuple[str, ...]:

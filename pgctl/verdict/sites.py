@@ -11,6 +11,8 @@ from pgctl.model import failover_outcome, membership, sites, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.peer_status import PeerStatus
+from pgctl.verdict import promises
+from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading
 
 
@@ -61,7 +63,7 @@ def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> Site
         outcome = failover_outcome.if_leader_fails(cluster, {**reading.statuses, **unreachable})
         obstacles += _of_failover(cluster, outcome, lost)
         next_leader = outcome.candidates[0] if outcome.candidates else None
-        lossless = outcome.lossless
+        lossless = outcome.lossless and promises.observe(promises.COMMITS_WAIT, reading).seen is Seen.HOLDS
         commits = "with every acknowledged commit" if lossless else "but the last commits may be lost"
         result = f"{next_leader} takes over, {commits}"
     else:

@@ -20,7 +20,9 @@ from pgctl.model.partner import Link, Report, write_link
 from pgctl.model.peer_status import AccessProblem
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.settings import read as read_settings
+from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.model.values.pair import Address, Pair, Term
 from pgctl.model.values.proxy import Proxy
@@ -69,6 +71,20 @@ def answering(name, **changes) -> Reading:
 
 def host(**fields) -> Reading:
     return read(host=LocalAgent("/etc/pgctl/pgctl.yaml", "prod", "db1", **fields))
+
+
+def consul(*names, lost="") -> Reading:
+    servers = (
+        DcsServer(
+            name,
+            f"{HOSTS[name]}:8300",
+            Health.DOWN if name == lost else Health.UP,
+            "Consul says that it has failed",
+            members=(name,),
+        )
+        for name in names
+    )
+    return read(dcs=DcsServers("Consul", tuple(servers)))
 
 
 def etcd(*names, lost="", size=0) -> Reading:
@@ -191,7 +207,23 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         answering("db3", report=NO_REPORT, refused=True, problem="answered 401", access_problem=AccessProblem.PASSWORD),
     ),
     "replay": (read(member("db3", replay_lsn=_BEHIND)),),
-    "vote": (etcd(*NAMES, lost="db3"), etcd("db1"), etcd("db1", "db2"), etcd(*NAMES, size=1700 * 1024**2)),
+    "vote": (
+        etcd(*NAMES, lost="db3"),
+        etcd("db1"),
+        etcd("db1", "db2"),
+        etcd(*NAMES, size=1700 * 1024**2),
+        consul(*NAMES, lost="db3"),
+    ),
+    "quorum": (consul("db1"),),
+    "local-commits": (
+        read(
+            cluster(
+                settings=Settings(synchronous_mode=SyncMode.ON),
+                sync=SyncState("db1", ("db2",)),
+                status=Status(END, local_commits="the database shop"),
+            )
+        ),
+    ),
     "disk": (
         on("db3", disk={"data": {"free": 40 * GB, "total": 500 * GB}}),
         on("db3", volumes=[{"place": "log", "path": "/var/log/postgresql", "free": GB, "total": 50 * GB}]),

@@ -18,11 +18,14 @@ from urllib.parse import urlsplit
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.waits import Steps
+from pgctl.agent.shared.observations import Observations, Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import keys, retry
 from pgctl.dcs.store import Item, Snapshot
+from pgctl.model.member_report import MemberReport
 from pgctl.model.server import Positions
+from pgctl.model.values.dcs_servers import NOT_REPLICATED
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives import threads
 from pgctl.primitives.errors import NotSent, ServerError, StoreUnreachable
@@ -163,6 +166,8 @@ class StillWorld:
         """Returns what the agent shares with its REST API and its tasks, for work that must leave no trace."""
         published = copy.copy(node.agent.services.published_state)
         published.renew_observations = lambda: None
+        published.collected = Observations()  # a simulated server has nothing that a trial would find
+        published.collected.put("trials", Part(MemberReport(failed_trials=())))
         published.renew_votes = lambda: _publish(published, node, poll_etcd(self.world))
         _publish(published, node, self._polled_etcd)
         if node.name in self.place.patroni_members:  # Patroni queries its server for each answer
@@ -176,6 +181,7 @@ class StillWorld:
 
 def _publish(published: Any, node: Any, poll: EtcdPoll) -> None:
     published.votes = poll.members
+    published.dcs = NOT_REPLICATED
     published.votes_at = node.clock.now() - (node.world.now - poll.at)
 
 

@@ -245,7 +245,9 @@ class RequestHandler:
             return Reply(403, "only an access file may read the DCS through an agent")
         state = self._published_state.read()
         alarms = state.cluster.alarms if state.cluster else ()
-        reading = RelayedReading(state.scope, snapshot, alarms, state.votes, self.clock.now() - state.votes_at)
+        reading = RelayedReading(
+            state.scope, snapshot, alarms, state.votes, self.clock.now() - state.votes_at, dcs=state.dcs
+        )
         return Reply(200, relay.write(reading), JSON)
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:

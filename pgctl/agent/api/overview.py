@@ -21,6 +21,7 @@ from pgctl.model.events import Reported
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import MemberPicture, Picture
+from pgctl.model.values.dcs_servers import NOT_REPLICATED
 from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
@@ -74,6 +75,7 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, 
         snapshot.votes,
         heard.listening,
         votes_age=now - snapshot.votes_at,
+        dcs=NOT_REPLICATED if snapshot.votes else snapshot.dcs,
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return found
@@ -81,7 +83,9 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, 
     late = view.settings.loop_wait
     outage = others and all(each.dcs_unseen_for > late and each.report.cluster_unlocked for each in others)
     error = StoreUnreachable(f"{'the members' if outage else view.me} cannot read the DCS", detail=view.dcs_problem)
-    return replace(found, cluster=None, last=cluster, store_error=error, votes=(), own_etcd=bool(snapshot.votes))
+    return replace(
+        found, cluster=None, last=cluster, store_error=error, votes=(), dcs=NOT_REPLICATED, own_etcd=bool(snapshot.votes)
+    )
 
 
 def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:

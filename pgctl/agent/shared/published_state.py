@@ -24,6 +24,7 @@ from pgctl.model.membership import is_leading
 from pgctl.model.observations import Lag
 from pgctl.model.partner import Contact
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
+from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
 
@@ -59,6 +60,7 @@ class AgentSnapshot:
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
     votes_at: Instant = Instant(0)
+    dcs: DcsServers = NOT_REPLICATED
     alerts: Mapping[str, object] | None = None
     observations: MemberReport = MemberReport()
     contact: Contact = Contact()
@@ -110,8 +112,11 @@ class PublishedState:
         self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answered at `votes_at`."""
         self.votes_at = now
+        self.has_own_etcd = False
+        self.dcs = NOT_REPLICATED
+        """The servers of any other DCS, as they were at `votes_at`."""
         self.renew_votes: Callable[[], None] = lambda: None
-        """Polls the members of etcd for somebody who asks, unless that has just been done."""
+        """Polls the servers of the DCS for somebody who asks, unless that has just been done."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
@@ -210,6 +215,7 @@ class PublishedState:
             promise=self._promise.read(),
             votes_at=self.votes_at,
             votes=self.votes,
+            dcs=self.dcs,
             alerts=self.alerts,
             observations=self.observations,
             contact=self.contact,

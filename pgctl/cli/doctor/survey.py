@@ -1,13 +1,16 @@
-"""Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
+"""Reads all that the verdict needs: the DCS, every member at once, and the DCS's servers. Changes nothing."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from functools import partial
 
-from pgctl.cli import fleet, own_hosts
+from pgctl.cli import fleet
 from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import dcs_poll
+from pgctl.cli.doctor.dcs_poll import DcsPoll
 from pgctl.cli.fleet import Entry, Unread
 from pgctl.cli.views import without_store
+from pgctl.dcs import placement
 from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
@@ -64,9 +67,18 @@ def _await_trials(context: CommandContext, reading: Reading, *, is_routine: bool
 
 
 def with_answers(
-    context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False, is_routine: bool = False
+    context: CommandContext,
+    cluster: Cluster,
+    within: float = 3.0,
+    *,
+    trials: bool = False,
+    is_routine: bool = False,
+    poll_dcs: Callable[[], DcsPoll] | None = None,
 ) -> Reading:
-    """Completes a reading of the DCS with what the members answer `within` so many seconds."""
+    """Completes a reading of the DCS with what the members answer `within` so many seconds.
+
+    `poll_dcs` takes the place of a poll of the DCS's servers for this cluster alone.
+    """
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     budget = context.budget(min(within, _FIRST_ANSWER) if trials else within)
     members = membership.with_silent(cluster)
@@ -80,13 +92,27 @@ def with_answers(
         again = {each.name: each for each in polled}
         answers = tuple(again.get(answer.name, answer) for answer in answers)
         servers |= listening(context.client, answering, polled)
-    votes, votes_age = own_hosts.read_etcd_members(context)
-    return Reading(cluster.scope, now, cluster, None, answers, None, votes, servers, votes_age=votes_age)
+    poll = poll_dcs() if poll_dcs else dcs_poll.of_cluster(context, cluster.scope, within)
+    age = context.clock.now() - poll.at
+    return Reading(
+        cluster.scope,
+        now,
+        cluster,
+        None,
+        answers,
+        None,
+        poll.votes,
+        servers,
+        votes_age=age,
+        dcs=placement.locate(poll.dcs, cluster),
+    )
 
 
 def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> list[Reading]:
     """Asks the members of clusters that were just read. `quick` is for a watch, which a lost host must not slow down."""
-    ask = partial(_ask, context, within=1.0 if quick else 3.0)
+    within = 1.0 if quick else 3.0
+    poll_dcs = dcs_poll.for_all(context, within) if len(clusters) > 1 else None
+    ask = partial(_ask, context, within=within, poll_dcs=poll_dcs)
     readings = {each.scope: each for each in threads.as_completed(ask, clusters, "cluster", most=_CLUSTERS_AT_ONCE)}
     return [readings[cluster.scope] for cluster in clusters]
 
@@ -97,13 +123,14 @@ def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool =
     def ask(entry: Entry | Unread) -> tuple[Entry, Reading, list[str]] | Unread:
         if isinstance(entry, Unread):
             return entry
-        reading = with_answers(context, entry.cluster, trials=trials, is_routine=True)
+        reading = with_answers(context, entry.cluster, trials=trials, is_routine=True, poll_dcs=poll_dcs)
         if not trials or not _with_slow_trials(reading):
             return entry, reading, []
         unfinished = _await_trials(context, reading, is_routine=True)
-        return entry, with_answers(context, entry.cluster), unfinished
+        return entry, with_answers(context, entry.cluster, poll_dcs=poll_dcs), unfinished
 
     _ = context.client  # made here, so that all threads share it
+    poll_dcs = dcs_poll.for_all(context)
     entries = fleet.read(context, patterns, to_judge=True)
     if trials:  # a watch has none, and keeps its last screen meanwhile
         context.print_status("asking the members")
@@ -116,8 +143,8 @@ def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool =
         yield reading
 
 
-def _ask(context: CommandContext, cluster: Cluster, within: float) -> Reading:
+def _ask(context: CommandContext, cluster: Cluster, within: float, poll_dcs: Callable[[], DcsPoll] | None) -> Reading:
     try:
-        return with_answers(context, cluster, within)
+        return with_answers(context, cluster, within, poll_dcs=poll_dcs)
     except ConfigError:  # this user cannot call the members at all
         return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)

@@ -8,7 +8,7 @@ import math
 from collections.abc import Collection
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.doctor import survey
+from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import error_messages, lsn, membership, sync_eligibility
 from pgctl.model import picture as pictures
@@ -56,7 +56,7 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     while True:
         try:
             cluster = context.read_keys(before.scope)
-            reading = survey.with_answers(context, cluster)
+            reading = survey.with_answers(context, cluster, poll_dcs=dcs_poll.skip)
         except StoreUnreachable as error:
             if context.clock.now() >= deadline:
                 return f"the DCS does not answer ({error})"

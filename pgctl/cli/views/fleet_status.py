@@ -9,9 +9,10 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
-from pgctl.verdict import judge
+from pgctl.verdict import judge, promises
 from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level, Verdict, Writes
+from pgctl.verdict.promises import Promise
 from pgctl.verdict.reading import Reading
 
 _WORST_FIRST = (Level.DOWN, Level.UNKNOWN, Level.DEGRADED, Level.HEALTHY)
@@ -65,7 +66,7 @@ def render(lines: Sequence[Line]) -> CommandOutput:
     is_well = all(each.level is Level.HEALTHY for each in verdicts)
     more = () if is_well else ("`pgctl status CLUSTER` says what to do.",)
     return CommandOutput(
-        (table, _totals(verdicts), *more),
+        (table, _totals(verdicts), *_not_checked(verdicts), *more),
         Table(("cluster", "level", "failover_ready", "failover", "summary"), rows),
         [each.document for each in lines],
         code=ExitCode.DONE if is_well else ExitCode.FAILED,
@@ -83,6 +84,15 @@ def nagios(lines: Sequence[Line]) -> tuple[Level, str]:
 def _first_words(failover: Failover) -> str:
     """Returns what `status` says of a failover, without its candidates and reasons."""
     return re.split("[:,]| if ", failover.text)[0]
+
+
+def _not_checked(verdicts: Sequence[Verdict]) -> list[str]:
+    """Returns the qualification of the word "ready", for which the table has no space."""
+    unchecked = (result.condition for each in verdicts for result in promises.assumed(each.conditions))
+    counts = Counter(condition.topic for condition in unchecked if condition.promise is Promise.READY)
+    return [
+        f"Not checked for {count} of those: {topic}. `pgctl doctor CLUSTER` says why." for topic, count in counts.items()
+    ]
 
 
 def _totals(verdicts: Sequence[Verdict]) -> str:

@@ -1,15 +1,17 @@
 """The servers that make up a DCS, and whether they keep a quorum without some hosts. Pure."""
 
 from collections.abc import Collection
-from enum import Enum, auto
+from enum import StrEnum
 from typing import NamedTuple
 
 
-class Health(Enum):
-    UP = auto()
-    DOWN = auto()
-    IN_DOUBT = auto()  # it seemed to be up a moment ago, and gives no sign of that now
-    UNCHECKED = auto()  # the caller has no way to ask
+class Health(StrEnum):
+    """An agent passes these values on to the holder of an access file."""
+
+    UP = "up"
+    DOWN = "down"
+    IN_DOUBT = "in doubt"  # it seemed to be up a moment ago, and gives no sign of that now
+    UNCHECKED = "unchecked"  # the caller has no way to ask
 
 
 class DcsServer(NamedTuple):

@@ -43,6 +43,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
+        services.published_state.has_own_etcd = True
         services.published_state.renew_votes = care.renew_votes
         yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD)
         yield Task(

@@ -9,6 +9,8 @@ from tests.unit.agent import site
 
 NOW = datetime.now(UTC)
 JOURNAL = site.journal("a", "a", "b", "c")
+OBSERVED = {"failed_trials": [], "unmanaged_slots": []}
+"""These fields show that an agent has looked for what a promotion would lose."""
 
 
 def healthy(**changes):

@@ -21,7 +21,7 @@ from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
 from tests.unit.agent import site
 from tests.unit.agent.site import END
-from tests.unit.verdict.readings import healthy, read
+from tests.unit.verdict.readings import OBSERVED, healthy, read
 
 MB = 1024**2
 
@@ -48,7 +48,8 @@ def test_a_healthy_cluster():
 
 def test_a_synchronous_standby_loses_nothing():
     cluster = healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("c",)))
-    verdict = judge.judge(with_body(read(cluster), "a", replication=[{"application_name": "c", "sync_state": "sync"}]))
+    reading = read(cluster, own={"a": OBSERVED})
+    verdict = judge.judge(with_body(reading, "a", replication=[{"application_name": "c", "sync_state": "sync"}]))
     assert (verdict.level, verdict.failover) == (Level.HEALTHY, ("ready, to c (synchronous: no data loss)", ("c",), True))
 
 

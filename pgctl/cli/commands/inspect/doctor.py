@@ -10,10 +10,10 @@ from pgctl.cli.doctor import checks, read
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
-from pgctl.verdict import judge
+from pgctl.verdict import judge, promises
 from pgctl.verdict.checks import not_made
 from pgctl.verdict.finding import PUBLISHED_FIELDS, Finding, Severity
-from pgctl.verdict.judge import Level
+from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading
 
 
@@ -44,7 +44,9 @@ def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     rows = tuple(tuple(map(str, finding.to_mapping().values())) for finding in found)
     value = [finding.to_mapping() for finding in found]
     code = ExitCode.FAILED if errors else ExitCode.DONE
-    return CommandOutput((*lines, total), Table(PUBLISHED_FIELDS, rows), value, _not_read(reading), code)
+    return CommandOutput(
+        (*lines, total), Table(PUBLISHED_FIELDS, rows), value, (*_not_read(reading), *_unchecked_conditions(verdict)), code
+    )
 
 
 def lines_of(finding: Finding) -> tuple[str, ...]:
@@ -57,6 +59,14 @@ def lines_of(finding: Finding) -> tuple[str, ...]:
         f"  do:   {finding.remedy}",
         "",
     )
+
+
+def _unchecked_conditions(verdict: Verdict) -> list[str]:
+    """Returns a warning for each condition that the forecast of a failover assumes."""
+    return [
+        f'not checked for "{condition.promise}", because {why}: that {condition.claim}'
+        for condition, _, why in promises.assumed(verdict.conditions)
+    ]
 
 
 def _not_read(reading: Reading) -> tuple[str, ...]:

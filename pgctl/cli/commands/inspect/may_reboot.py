@@ -24,7 +24,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     """Say whether a host may go down now without an outage.
 
     Use it as in `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host. That is so if no
-    standby could replace its primary, if it has a synchronous or the last standby that the cluster depends on, if etcd
+    standby could replace its primary, if it has a synchronous or the last standby that the cluster depends on, if the DCS
     needs it for a quorum, or if the clients' address needs it. Exits with status 4 if the DCS does not answer. The answer
     is not a reservation, unlike `pgctl drain`, so reboot one host at a time.
     """
@@ -33,7 +33,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     scope = context.scope(cluster)
     name = member or _own_name(context, scope)
     reading = survey.read(context, scope)
-    known = sorted({*reading.by_name, *(vote.name for vote in reading.votes)})
+    known = sorted({*reading.by_name, *(server.place for server in reading.dcs_servers.servers)})
     if reading.cluster is not None and name not in known:
         raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known)}.")
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
@@ -41,9 +41,12 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     reasons = reboot.blockers(reading, name)
     if reading.cluster is not None and context.own_etcd and not reading.votes:
         reasons += (reboot.VOTES_UNREAD,)
-    lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else (f"{name} may go down now.",)
+    unchecked = () if reasons else reboot.unchecked(reading, name)
+    consent = (f"{name} may go down now.", *(f"Not checked: {each}." for each in unchecked))
+    lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else consent
     value = {"cluster": scope, "member": name, "may_reboot": not reasons, "reasons": list(reasons)}
     table = Table(tuple(value), ((scope, name, str(not reasons).lower(), "; ".join(reasons)),))
+    value |= {"not_checked": list(unchecked)} if unchecked else {}
     code = reading.store_error.exit_code if reading.store_error else ExitCode.FAILED if reasons else ExitCode.DONE
     return context.print_output(CommandOutput(lines, table, value, code=code))
 

@@ -1,0 +1,263 @@
+"""The table of what the two promises of `status` rest on: that a failover is ready, and that it loses no data. Pure.
+
+Both are about the loss of the leader's host, with all that runs on it. `failover_forecast` words them from this table, and
+the checks at the end of this file make findings of it.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from enum import StrEnum
+from functools import partial
+from typing import NamedTuple
+
+from pgctl.model import agent_advice, hazards, membership, promotion_losses, sync_eligibility
+from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.picture import Source
+from pgctl.model.promotion_losses import Kind, Loss
+from pgctl.model.values.dcs_servers import Health
+from pgctl.verdict import drained, failures, promotion, quorum
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
+from pgctl.verdict.reading import Reading
+
+NO_ANSWERS = "the agents give no answer"
+_LOWERED = "SELECT setdatabase, setrole, setconfig FROM pg_db_role_setting"
+
+
+class Promise(StrEnum):
+    """The values are published."""
+
+    READY = "ready"
+    NO_LOSS = "no data loss"
+
+
+class Condition(NamedTuple):
+    id: str
+    promise: Promise
+    claim: str
+    """What holds if the condition does."""
+    topic: str
+    """The few words by which `status` says that it was not checked."""
+    observe: Callable[[Reading], Observation]
+    denial: str | None = None
+    """What the forecast says if it fails. Without that a standby is still promoted, and the forecast adds why it fails."""
+
+
+class Result(NamedTuple):
+    condition: Condition
+    seen: Seen
+    why: str
+
+    def to_mapping(self) -> dict[str, str]:
+        condition = self.condition
+        return {
+            "id": condition.id,
+            "promise": condition.promise,
+            "claim": condition.claim,
+            "seen": self.seen,
+            "why": self.why,
+        }
+
+
+# --- a failover is ready ----------------------------------------------------------------------------------------------
+
+
+def _dcs_answers(reading: Reading) -> Observation:
+    if reading.cluster is not None:
+        return HOLDS
+    # The DCS may be unreachable only from here. A member that reads it knows of a leader.
+    unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
+    is_outage = bool(unlocked) and all(unlocked) and not reading.listening
+    return fails("the DCS does not answer") if is_outage else unknown("this host cannot read the DCS")
+
+
+def _is_automatic(reading: Reading) -> Observation:
+    return fails("the cluster is in maintenance mode") if reading.picture.cluster.settings.pause else HOLDS
+
+
+def _has_candidate(reading: Reading) -> Observation:
+    outcome = reading.outcome
+    if not outcome.blockers:  # every standby has an entry there, even an eligible one
+        has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
+        return fails("no standby reports to the DCS" if has_standby else "there is no standby")
+    if reading.answers and not any(answer.answered for answer in reading.answers):
+        return unknown(NO_ANSWERS)
+    if outcome.candidates:
+        return HOLDS
+    if reading.in_doubt:
+        return unknown("; ".join(reading.in_doubt.values()))
+    is_drained = reading.picture.cluster.is_drained
+    blockers = sorted(outcome.blockers.items())
+    return fails("; ".join(f"{name} {'is drained' if is_drained(name) else why.text}" for name, why in blockers if why))
+
+
+def _dcs_accepts_writes(reading: Reading) -> Observation:
+    alarms = reading.picture.cluster.alarms
+    return fails(alarms[0].problem) if alarms else HOLDS
+
+
+def _keeps_quorum(reading: Reading) -> Observation:
+    return quorum.without(reading, reading.picture.cluster.leader_name or "")
+
+
+def _has_no_hazard(reading: Reading) -> Observation:
+    if (candidate := _candidate(reading)) is None:
+        return _NO_CANDIDATE
+    leader = reading.by_name.get(reading.last_leader)
+    hazard = hazards.of_promotion(reading.picture.cluster, candidate, leader)
+    hazard = hazard or failures.of_promotion(reading, candidate.name)
+    return fails(f"{candidate.name} {hazard}") if hazard else HOLDS
+
+
+def _commits_resume(reading: Reading) -> Observation:
+    settings = reading.picture.cluster.settings
+    if not settings.synchronous or not settings.synchronous_mode_strict:
+        return HOLDS
+    if (candidate := _candidate(reading)) is None:
+        return _NO_CANDIDATE
+    others = (each for each in reading.picture.members.values() if each.name not in (reading.last_leader, candidate.name))
+    if any(each.source is not Source.NONE and sync_eligibility.may_be_synchronous(each.member) for each in others):
+        return HOLDS
+    return fails("commits would then wait for a standby, because synchronous_mode_strict is on")
+
+
+_NO_CANDIDATE = not_checked("no member could take over")
+
+
+def _candidate(reading: Reading) -> PeerStatus | None:
+    return next((reading.statuses.get(name) for name in reading.outcome.candidates), None)
+
+
+# --- it loses no data -------------------------------------------------------------------------------------------------
+
+
+def _is_synchronous(reading: Reading) -> Observation:
+    cluster = reading.picture.cluster
+    if not cluster.settings.synchronous:
+        return fails("replication is asynchronous")
+    has_standby = cluster.synchronous and bool(cluster.sync.standbys) and not promotion.sole_copy(reading)
+    return HOLDS if has_standby else fails("no standby is synchronous")
+
+
+def _commits_wait(reading: Reading) -> Observation:
+    """Only pgctl's agent sees what ALTER SYSTEM, a database or a role sets, and it says so in the DCS."""
+    cluster = reading.picture.cluster
+    if cluster.local_commits:
+        return fails(f"{cluster.local_commits} lowers synchronous_commit")
+    return _unreported(reading) if _may_run_patroni(reading) else HOLDS
+
+
+def _keeps(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation:
+    """Returns whether a promotion would lose nothing of these kinds. The leader's report says so in that field."""
+    if lost := [loss.what for loss in losses(reading, keeps_commits=True) if loss.kind in kinds]:
+        return fails(f"{' and '.join(lost)} may be lost")
+    leader = reading.by_name.get(reading.last_leader)
+    if leader is None or getattr(leader.report, field) is None:
+        return _unreported(reading)
+    if Kind.UNLOGGED_ROWS in kinds and leader.report.untried_databases:
+        return not_checked(f"{leader.name} has not tried all of its databases")
+    return HOLDS
+
+
+def losses(reading: Reading, *, keeps_commits: bool) -> tuple[Loss, ...]:
+    """Returns what a failover is known to lose."""
+    leader = reading.by_name.get(reading.last_leader)
+    return promotion_losses.of_failover(leader.report if leader else None, _candidate(reading), keeps_commits=keeps_commits)
+
+
+def _may_run_patroni(reading: Reading) -> bool:
+    return agent_advice.PATRONI in agent_advice.programs(reading.cluster, reading.last_leader, reading.answers)
+
+
+def _unreported(reading: Reading) -> Observation:
+    leader = reading.by_name.get(reading.last_leader)
+    if leader is None or not leader.answered:
+        return not_checked("the leader gives no answer")
+    return not_checked("Patroni does not report that" if leader.patroni else "the leader's agent has not reported that")
+
+
+# --- the table --------------------------------------------------------------------------------------------------------
+
+_READY, _NO_LOSS = Promise.READY, Promise.NO_LOSS
+_IMPOSSIBLE = "not possible: {why}"
+
+DCS = Condition("dcs", _READY, "the DCS answers", "the DCS", _dcs_answers, "not possible while {why}")
+CANDIDATE = Condition("candidate", _READY, "a standby could be promoted", "the standbys", _has_candidate, _IMPOSSIBLE)
+QUORUM = Condition("quorum", _READY, "the DCS keeps its quorum without the leader's host", "the DCS's quorum",
+                   _keeps_quorum, "not possible if the host of {leader} is lost: {why}")  # fmt: skip
+SYNCHRONOUS = Condition("synchronous", _NO_LOSS, "a standby is synchronous", "replication", _is_synchronous)
+COMMITS_WAIT = Condition("synchronous-commit", _NO_LOSS, "neither the server nor a database or role lowers "
+                         "synchronous_commit", "synchronous_commit", _commits_wait)  # fmt: skip
+
+CONDITIONS = (
+    DCS,
+    Condition("automatic", _READY, "automatic failover is on", "maintenance mode", _is_automatic, "off: {why}"),
+    CANDIDATE,
+    Condition("dcs-writes", _READY, "the DCS has raised no alarm", "the DCS's alarms", _dcs_accepts_writes, _IMPOSSIBLE),
+    QUORUM,
+    Condition("hazard", _READY, "no hazard of its promotion is known", "hazards", _has_no_hazard),
+    Condition("strict", _READY, "synchronous_mode_strict would not make commits wait", "strict mode", _commits_resume),
+    SYNCHRONOUS,
+    COMMITS_WAIT,
+    Condition("subscriptions", _NO_LOSS, "no subscription confirms rows before a standby has them", "subscriptions",
+              partial(_keeps, (Kind.SUBSCRIBED_ROWS,), "async_subscriptions")),
+    Condition("unlogged", _NO_LOSS, "no table is unlogged", "unlogged tables",
+              partial(_keeps, (Kind.UNLOGGED_ROWS,), "unlogged_tables")),
+    Condition("slots", _NO_LOSS, "the standby has the leader's replication slots", "slots",
+              partial(_keeps, (Kind.UNREADY_SLOTS, Kind.UNMANAGED_SLOTS), "unmanaged_slots")),
+)  # fmt: skip
+
+
+def observe(condition: Condition, reading: Reading) -> Result:
+    is_observable = condition is DCS or reading.cluster is not None
+    return Result(condition, *(condition.observe(reading) if is_observable else not_checked("the DCS was not read")))
+
+
+def evaluate(reading: Reading) -> tuple[Result, ...]:
+    """Returns what the reading shows of each condition, in the order of the table."""
+    return tuple(observe(condition, reading) for condition in CONDITIONS)
+
+
+def assumed(results: Sequence[Result]) -> list[Result]:
+    """Returns the conditions that were not checked, of the promises that nothing speaks against."""
+    if any(seen is Seen.UNKNOWN or (seen is Seen.FAILS and condition.denial) for condition, seen, _ in results):
+        return []
+    may_lose_data = any(seen is Seen.FAILS and condition.promise is _NO_LOSS for condition, seen, _ in results)
+    unchecked = (result for result in results if result.seen is Seen.NOT_CHECKED)
+    return [result for result in unchecked if result.condition.promise is _READY or not may_lose_data]
+
+
+# --- the findings that no other check has -----------------------------------------------------------------------------
+
+
+def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Checks that a standby could take over if the leader failed now."""
+    if cluster.leader_name is None or observe(CANDIDATE, reading).seen is not Seen.FAILS:
+        return
+    alone = len(cluster.members) < 2 and not membership.silent(cluster)
+    evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(reading.outcome.blockers.items()) if blocker)
+    yield Finding(
+        f"no member could take over from {cluster.leader_name}",
+        "it is the only member" if alone else evidence or "no other member reports to the DCS",
+        agent_advice.start(cluster, "", reading.answers) if alone else reading.explanation(),
+        severity=Severity.WARNING if alone else None,
+        follows=(("standby", ""),),
+    )
+
+
+def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Checks that the DCS would outlast the leader's host, if a standby could then take over."""
+    result = observe(QUORUM, reading)
+    is_announced = any(each.is_lost_with(drained.may_be_absent(reading)) for each in reading.dcs_servers.having(Health.DOWN))
+    if result.seen is Seen.FAILS and reading.outcome.candidates and not is_announced:
+        problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"
+        yield Finding(problem, result.why, quorum.how_to_regain(reading), follows=(("vote", ""),))
+
+
+def local_commits(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports commits that do not wait for the synchronous standby that there is."""
+    result = observe(COMMITS_WAIT, reading)
+    if result.seen is Seen.FAILS and observe(SYNCHRONOUS, reading).seen is Seen.HOLDS:
+        listed = reading.command("query", "-r", "leader", "-c", _LOWERED)
+        remedy = f"set it to `on` wherever every commit matters. `{listed}` lists the settings of databases and roles"
+        yield Finding(result.why, "it is `local` or `off`, so those commits wait for no standby", remedy)

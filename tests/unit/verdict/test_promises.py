@@ -1,0 +1,138 @@
+"""The conditions of "ready" and of "no data loss": what the forecast, the findings and `may-reboot` make of them."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from pgctl.cli.commands.inspect import doctor
+from pgctl.cli.views import fleet_status
+from pgctl.model.cluster import Alarm, Status
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.rest import schema
+from pgctl.verdict import judge, promises, reboot
+from pgctl.verdict.judge import Level
+from pgctl.verdict.observation import Seen
+from tests.unit.agent import site
+from tests.unit.verdict.readings import OBSERVED, healthy, read
+
+HEALTHS = {"+": Health.UP, "-": Health.DOWN, "?": Health.IN_DOUBT, " ": Health.UNCHECKED}
+SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncState("a", ("b",))}
+
+
+def consul(hosts, healths):
+    """A server on each of the hosts, of which a, b and c are those of the members."""
+    servers = (
+        DcsServer(f"consul-{host}", host, HEALTHS[health], "it is so", members=(host,) if host in "abc" else ())
+        for host, health in zip(hosts, healths, strict=True)
+    )
+    return DcsServers("Consul", tuple(servers))
+
+
+def synchronous(*, patroni=False, cluster=None, **fields):
+    cluster = cluster or healthy(**SYNCHRONOUS)
+    body = site.answer(cluster.leader_member, cluster, **OBSERVED)
+    body["replication"] = [{"application_name": "b", "sync_state": "sync"}]
+    if patroni:
+        del body["pgctl"]
+        body["patroni"] = {"version": "4.1.0"}
+    reading = read(cluster, **fields)
+    return replace(reading, answers=(schema.read_status("a", json.dumps(body)), *reading.answers[1:]))
+
+
+def checks(verdict):
+    return [finding.check for finding in verdict.needs_person]
+
+
+@pytest.mark.parametrize(
+    ("hosts", "healths", "forecast", "is_qualified", "findings"),
+    [
+        ("abc", "+++", "ready", False, []),
+        ("abc", "++-", "not possible if the host of a is lost: Consul would lose its quorum: 1 of its 3", False, ["vote"]),
+        ("abc", "-++", "ready", False, ["vote"]),
+        ("abcxy", "++++-", "ready", False, ["vote"]),
+        ("abc", "++?", "unknown: it needs Consul on c", False, []),
+        ("abc", "   ", "ready", True, []),
+        ("ab", "  ", "not possible if the host of a is lost", False, ["quorum"]),
+        ("a", "+", "not possible if the host of a is lost", False, ["quorum"]),
+        ("x", "+", "ready", False, []),
+        ("xyz", "+++", "ready", False, []),
+        ("xyz", "++-", "ready", True, ["vote"]),
+    ],
+)
+def test_ready_rests_on_the_quorum_of_any_dcs(hosts, healths, forecast, is_qualified, findings):
+    verdict = judge.judge(read(healthy(), dcs=consul(hosts, healths)))
+    assert verdict.failover.text.startswith(forecast)
+    assert bool(verdict.failover.candidates) is (forecast == "ready")
+    assert verdict.failover.text.endswith("; not checked: the DCS's quorum") is is_qualified
+    assert checks(verdict) == findings and not verdict.check_errors
+
+
+@pytest.mark.parametrize(
+    ("healths", "name", "may"), [("+++", "b", True), ("++-", "b", False), ("++-", "c", True), ("++?", "b", False)]
+)
+def test_a_host_stays_up_if_the_dcs_needs_it(healths, name, may):
+    reading = read(healthy(), dcs=consul("abc", healths))
+    assert (not reboot.blockers(reading, name)) is may
+    assert not reboot.unchecked(reading, name)
+
+
+def test_an_unchecked_quorum_is_named_everywhere_and_is_no_alarm():
+    reading = synchronous(dcs=DcsServers(unknown="the login may not ask"))
+    verdict = judge.judge(reading)
+    assert verdict.level is Level.HEALTHY
+    assert verdict.failover == ("ready, to b (synchronous: no data loss); not checked: the DCS's quorum", ("b",), True)
+    assert not reboot.blockers(reading, "c") and "the login may not ask" in reboot.unchecked(reading, "c")[0]
+    assert doctor.render(reading, ()).warnings[-1].startswith('not checked for "ready", because the login may not ask: that')
+    assert "Not checked for 1 of those: the DCS's quorum" in fleet_status.render([fleet_status.line(reading)]).pretty[2]
+
+
+def test_no_data_loss_is_not_promised_for_patroni():
+    verdict = judge.judge(synchronous(patroni=True))
+    assert verdict.level is Level.HEALTHY and not verdict.advice
+    assert verdict.failover == (
+        "ready, to b (synchronous); not checked: synchronous_commit, subscriptions and 2 more",
+        ("b",),
+        False,
+    )
+    by_id = {each["id"]: each for each in judge.document(verdict)["conditions"]}
+    assert (by_id["synchronous"]["seen"], by_id["synchronous-commit"]["seen"]) == ("holds", "not checked")
+
+
+def test_doctor_spares_the_list_if_all_was_checked():
+    assert all(result.seen is Seen.HOLDS for result in promises.evaluate(synchronous()))
+    assert not any("not checked for" in warning for warning in doctor.render(synchronous(), ()).warnings)
+
+
+def test_a_lowered_synchronous_commit_is_in_the_forecast_and_in_a_finding():
+    cluster = healthy(**SYNCHRONOUS)._replace(status=Status(site.END, local_commits="the database shop"))
+    verdict = judge.judge(synchronous(cluster=cluster))
+    (finding,) = verdict.advice
+    assert finding.problem == "the database shop lowers synchronous_commit" and finding.problem in verdict.failover.text
+    assert verdict.level is Level.HEALTHY and not verdict.failover.lossless
+
+
+def test_the_forecast_says_that_strict_mode_would_stop_commits():
+    strict = SYNCHRONOUS | {"settings": Settings(synchronous_mode=SyncMode.ON, synchronous_mode_strict=True)}
+    of_two = judge.judge(synchronous(cluster=site.cluster("a", "b", leader="a", **strict))).failover
+    assert of_two.text.endswith("but commits would then wait for a standby, because synchronous_mode_strict is on")
+    assert "strict" not in judge.judge(synchronous(cluster=healthy(**strict))).failover.text
+
+
+DENIED = {
+    "dcs": lambda: replace(read(None, seen=site.cluster("a", "b", leader=None)), store_error=StoreUnreachable("no answer")),
+    "automatic": lambda: read(healthy(settings=Settings(pause=True))),
+    "candidate": lambda: read(site.cluster("a", leader="a")),
+    "dcs-writes": lambda: read(healthy(alarms=(Alarm("etcd is full", "defragment it"),))),
+    "quorum": lambda: read(healthy(), dcs=consul("a", "+")),
+}
+
+
+@pytest.mark.parametrize("condition", [each.id for each in promises.CONDITIONS if each.denial])
+def test_whatever_denies_a_failover_is_a_finding(condition):
+    verdict = judge.judge(DENIED[condition]())
+    assert next(each for each in verdict.conditions if each.seen is not Seen.HOLDS).condition.id == condition
+    assert not verdict.failover.candidates and verdict.needs_person
