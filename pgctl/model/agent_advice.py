@@ -1,9 +1,14 @@
 """How a person looks after a member's agent, which may be Patroni: with systemd on a host, with kubectl for a Pod. Pure."""
 
+from __future__ import annotations
+
 from collections.abc import Collection
+from typing import TYPE_CHECKING
 
 from pgctl.model.cluster import Cluster
-from pgctl.model.peer_status import PeerStatus
+
+if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+    from pgctl.model.peer_status import PeerStatus
 
 AGENT = "pgctl-agent"
 PATRONI = "patroni"

@@ -1,12 +1,11 @@
 """This module says which members a cluster has, and what part each one plays. It judges nothing, and does no I/O."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from pgctl.model.cluster import Cluster
 from pgctl.model.identity import ClusterId
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_duration
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
@@ -32,23 +31,6 @@ def omits_stream(member: Member) -> bool:
     """Whether it may stream although its key does not say so."""
     is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
     return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
-
-
-def catches_up_later(member: Member | None) -> bool:
-    """Whether a standby is delayed on purpose, and does not stream for that reason.
-
-    PostgreSQL connects again, as after a switchover, only when it has replayed all WAL that it has.
-    """
-    return member is not None and member.state == State.RUNNING and member.delayed_by > 0 and not is_streaming(member)
-
-
-def delays(cluster: Cluster) -> Mapping[str, str]:
-    """Member → why it does not stream, for those that catch up later. That is no problem."""
-    return {
-        member.name: f"it is delayed by {show_duration(member.delayed_by)}, and streams again once it has replayed its WAL"
-        for member in cluster.members
-        if catches_up_later(member) and not member.tags.nostream
-    }
 
 
 def complete(cluster: Cluster, names: Collection[str]) -> bool:

@@ -15,9 +15,10 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
+from pgctl.model import expectations, membership, sync
 from pgctl.model import lsn as lsns
-from pgctl.model import membership, sync
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.expectations import Expected
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
 from pgctl.model.settings import SyncMode
@@ -56,10 +57,18 @@ class MemberPicture(NamedTuple):
     """The state is at most so many seconds old."""
     streams: bool | None = None
     lag: WalLag = WalLag()
+    expected: Expected = Expected.STREAMS
+    upstream: str | None = None
+    """The member from which it is to stream."""
 
     @property
     def name(self) -> str:
         return self.member.name
+
+    @property
+    def lacks_stream(self) -> bool:
+        """Whether its server is known to run without the stream that is expected of it."""
+        return self.member.state == State.RUNNING and self.expected.is_to_stream and self.streams is False
 
 
 class Picture(NamedTuple):
@@ -71,6 +80,18 @@ class Picture(NamedTuple):
     """This member is the leader, or was the last one. It is empty if that is unknown."""
     is_led: bool
     """`last_leader` is known to be the leader still."""
+
+    @property
+    def standbys(self) -> list[MemberPicture]:
+        """All members but the leader, also those without a key."""
+        return [each for each in self.members.values() if each.name != self.cluster.leader_name]
+
+    def dependents(self, name: str) -> list[str]:
+        """Returns the standbys that stream from this member, directly or through others."""
+        found = [name]
+        for upstream in found:
+            found += [each.name for each in self.standbys if each.upstream == upstream and each.name not in found]
+        return sorted(found[1:])
 
     def state(self, name: str) -> str:
         """Returns a member's state as the tables show it."""
@@ -105,11 +126,14 @@ def draw(
     members: dict[str, MemberPicture] = {}
     for member in known:
         if member.name in answers:
-            members[member.name] = _by_answer(cluster, member, answers)
+            shown = _by_answer(cluster, member, answers)
         elif key_counts(member.name):
-            members[member.name] = _by_key(cluster, member, answers)
+            shown = _by_key(cluster, member, answers)
         else:
-            members[member.name] = MemberPicture(member, Source.NONE)
+            shown = MemberPicture(member, Source.NONE)
+        with_stored_positions = shown.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
+        expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
+        members[member.name] = shown._replace(expected=expected, upstream=expectations.upstream(cluster, member))
     updated = cluster._replace(members=tuple(members[name].member for name in keys))
     is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
     return Picture(updated, members, cluster.leader_name or last_leader, is_led)
@@ -193,8 +217,7 @@ def _streams(cluster: Cluster, member: Member, answers: Answers, *, says: bool) 
     senders = (row for answer in recent.values() for row in answer.report.replication or ())
     if any(row.state == "streaming" and sync.is_shown_as(member.name, row.application_name) for row in senders):
         return True
-    upstream = cluster.member(member.tags.replicatefrom or "") or cluster.leader_member
-    return False if upstream is not None and upstream.name in recent else None
+    return False if (expectations.upstream(cluster, member) or cluster.leader_name) in recent else None
 
 
 def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:

@@ -156,9 +156,10 @@ def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a standby cluster whose leader does not stream, with or without a partner."""
     remote = cluster.settings.standby_cluster
     leader = cluster.leader_member
-    if remote is None or not (remote.host or remote.port) or leader is None or leader.role != Role.STANDBY_LEADER:
+    if remote is None or leader is None or leader.role != Role.STANDBY_LEADER:
         return
-    if membership.is_leading(leader) and not (membership.is_streaming(leader) or leader.tags.nostream or leader.delayed_by):
+    is_to_stream = reading.picture.members[leader.name].expected.is_to_stream
+    if membership.is_leading(leader) and is_to_stream and not membership.is_streaming(leader):
         yield Finding(
             f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
             f"its leader {leader.name} does not stream",

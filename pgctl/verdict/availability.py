@@ -3,9 +3,10 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.model import membership, states
+from pgctl.model.expectations import Expected
 from pgctl.model.member import Member, State
 from pgctl.model.picture import MemberPicture, Picture, Source
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.units import show_bytes, show_duration
 
 
 def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]:
@@ -31,6 +32,18 @@ def problems_by_member(picture: Picture) -> Mapping[str, Sequence[str]]:
     return {name: wrong for name, wrong in found.items() if wrong}
 
 
+def delays(picture: Picture) -> dict[str, str]:
+    """Returns why standbys do not stream that are delayed, or may be. That is no problem."""
+    found = {}
+    for shown in picture.standbys:
+        if shown.expected is Expected.DELAYED and shown.upstream is not None:
+            delay = show_duration(shown.member.delayed_by)
+            found[shown.name] = f"it is delayed by {delay}, and streams again once it has replayed its WAL"
+        elif shown.expected is Expected.UNKNOWN and shown.streams is False:
+            found[shown.name] = "it does not stream, and may still have WAL to replay. Patroni does not report a delay"
+    return found
+
+
 def _why_no_key(shown: MemberPicture | None) -> str:
     return "does not report to the DCS" if shown is not None and shown.source is Source.ANSWER else "is unreachable"
 
@@ -53,9 +66,10 @@ def _standby_problems(picture: Picture, member: Member) -> list[str]:
     shown = picture.members[member.name]
     if member.state != State.RUNNING:
         return [_with_problems(f"{member.name} {states.predicate(member.state)}", member)]
-    if membership.catches_up_later(member):
+    may_be_delayed = shown.expected is Expected.UNKNOWN and member.tags.nofailover
+    if shown.expected is Expected.DELAYED or may_be_delayed:
         return _own_problems(member)
-    if shown.streams is False and not member.tags.nostream:
+    if shown.lacks_stream:
         return [_with_problems(f"{member.name} does not stream", member)]
     limit = picture.cluster.settings.maximum_lag_on_failover
     if shown.lag.at_least > limit:

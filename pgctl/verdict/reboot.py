@@ -8,7 +8,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import hazards, membership, request_conflicts, sync_eligibility
+from pgctl.model import expectations, hazards, membership, request_conflicts, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import Subject
 from pgctl.model.member import State
@@ -141,7 +141,7 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
 def _missing(cluster: Cluster, name: str) -> list[str]:
     """The other standbys that are meant to stream."""
     others = (each for each in membership.with_silent(cluster) if each.name not in (name, cluster.leader_name))
-    return [each.name for each in others if not each.tags.nostream]
+    return [each.name for each in others if expectations.of_member(cluster, each).is_to_stream]
 
 
 def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:

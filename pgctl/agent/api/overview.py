@@ -13,7 +13,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import event_text, membership, restarts
+from pgctl.model import event_text, expectations, membership, restarts
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -208,4 +208,4 @@ def _problems(
 def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:
     """Returns whether the only problem of a standby is that it does not stream."""
     is_sound = member.name != cluster.leader_name and member.state == State.RUNNING and not member.problems
-    return is_sound and not member.tags.nostream and not membership.is_streaming(member)
+    return is_sound and expectations.of_member(cluster, member).is_to_stream and not membership.is_streaming(member)

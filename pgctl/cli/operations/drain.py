@@ -239,7 +239,7 @@ def _not_serving(context: CommandContext, name: str, reading: Reading) -> str | 
         return "there is no leader yet" if reading.outcome.candidates and not cluster.settings.pause else None
     if cluster.leader_name == name:
         return None if membership.is_leading(member) else f"the server of {name} does not serve"
-    if not (membership.is_streaming(member) or member.tags.nostream or membership.catches_up_later(member)):
+    if reading.picture.members[name].expected.is_to_stream and not membership.is_streaming(member):
         return f"{name} does not stream"
     if not member.tags.noloadbalance and not reading.by_name[name].report.replay_delayed:
         (answer,) = context.client.call_all([member_operations.get(member, READ_CHECK)], budget=context.budget(3.0))

@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from pgctl.cli.context import CommandContext
+from pgctl.model import expectations
 from pgctl.model.cluster import Cluster
-from pgctl.model.membership import catches_up_later, is_streaming
+from pgctl.model.membership import is_streaming
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
@@ -13,11 +14,11 @@ from pgctl.primitives.units import Instant
 def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
     """Splits the members that streamed or led before into those that stream from the current leader, and the rest.
 
-    A delayed standby that streams again only later is in neither.
+    A member that is not expected to stream now, such as a delayed standby, is in neither.
     """
     streamed = {member.name for member in before.members if is_streaming(member)}
-    delayed = {member.name for member in now.members if catches_up_later(member)}
-    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name, *delayed}))
+    excused = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
+    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name, *excused}))
     timeline = now.leader_member.timeline if now.leader_member else None
     streams = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
     return [name for name in expected if name in streams], [name for name in expected if name not in streams]

@@ -13,7 +13,6 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import error_messages, lsn, membership, sync_eligibility
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
@@ -90,7 +89,8 @@ def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection
     late = [f"{name} is unreachable" for name in started if now.member(name) is None]
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
-        if is_awaited and _should_stream(now, member) and not reading.picture.members[member.name].streams:
+        shown = reading.picture.members[member.name]
+        if is_awaited and member.name != now.leader_name and shown.expected.is_to_stream and not shown.streams:
             said = reading.by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
     return "; ".join(late) or None
@@ -115,11 +115,6 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
 
 def _answers(reading: Reading, name: str) -> bool:
     return name in reading.by_name and reading.by_name[name].answered
-
-
-def _should_stream(cluster: Cluster, member: Member) -> bool:
-    is_standby = member.name != cluster.leader_name and not cluster.upgrade.apart(member.name)
-    return is_standby and not member.tags.nostream and not membership.catches_up_later(member)
 
 
 def lacks_synchronous_standby(cluster: Cluster) -> bool:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.model import membership, restarts, states, sync_eligibility
+from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.primitives.errors import StoreUnreachable
@@ -36,9 +37,7 @@ def _not_streaming(cluster: Cluster) -> list[str]:
     """Returns the running standbys that should stream and do not. While the leader's server is down, none can."""
     if not membership.is_leading(cluster.leader_member):
         return []
-    running = [member for member in cluster.members if member.name != cluster.leader_name and member.state == State.RUNNING]
-    expected = [member for member in running if not member.tags.nostream and not membership.catches_up_later(member)]
-    return [member.name for member in expected if not membership.is_streaming(member)]
+    return [each.name for each in pictures.draw(cluster).standbys if each.lacks_stream]
 
 
 def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:

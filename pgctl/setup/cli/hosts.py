@@ -13,7 +13,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import messages
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
-from pgctl.model import addresses, membership
+from pgctl.model import addresses, expectations, membership
+from pgctl.model.expectations import Expected
 from pgctl.model.member import State
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
@@ -151,7 +152,8 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
         seen = member.state or ""
         context.print_progress("PostgreSQL", seen)
         is_leader = seen == State.RUNNING and cluster.leader_name == name and not must_stream
-        is_up = is_leader or membership.is_streaming(member) or membership.catches_up_later(member)
+        is_delayed = expectations.of_member(cluster, member) is Expected.DELAYED
+        is_up = is_leader or membership.is_streaming(member) or is_delayed
         # The first member of a standby cluster streams before its agent has stored the cluster's settings.
         if is_up and cluster.config is not None:
             return

@@ -207,8 +207,10 @@ def _await_all(context: CommandContext, scope: str, member: Member, former: str 
     while True:
         cluster = context.read_cluster(scope)
         (status,) = member_operations.ask_status(context, [member])
-        streams = member.tags.nostream or status.report.replication_state == "streaming"
-        problems = list(availability.problems(member_operations.read_picture(context, cluster)))
+        picture = member_operations.read_picture(context, cluster)
+        shown = picture.members.get(member.name)
+        streams = status.answered and shown is not None and (shown.streams or not shown.expected.is_to_stream)
+        problems = list(availability.problems(picture))
         problems = problems or list(availability.problems(pictures.draw(cluster)))  # the leader's agent goes by the keys
         if former and outdated.agent(status).running in (former, ""):
             problems.append(f"its agent still runs pgctl {former}" if status.answered else "its agent has not come back")

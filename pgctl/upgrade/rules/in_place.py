@@ -27,6 +27,7 @@ from pgctl.model import membership, states
 from pgctl.model import picture as pictures
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
+from pgctl.model.expectations import Expected
 from pgctl.model.picture import Picture
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import show_bytes
@@ -85,7 +86,7 @@ def _problems_of_others(view: View, cluster: Cluster) -> str | None:
 def _perhaps_behind(picture: Picture) -> dict[str, list[str]]:
     """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
     cluster = picture.cluster
-    awaited = (each for each in picture.members.values() if not membership.catches_up_later(each.member))
+    awaited = (each for each in picture.members.values() if each.expected is not Expected.DELAYED)
     unknown = (each.member for each in awaited if each.lag.receive is None)
     bounds = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
     limit = cluster.settings.maximum_lag_on_failover
