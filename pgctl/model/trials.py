@@ -12,6 +12,7 @@ class Trial(StrEnum):
     LIBRARY = "library"  # the file of a library that the catalogs name
     REPLICATION = "replication-login"  # a replication connection to another member
     REWIND = "rewind-login"  # a session on another member, with the privileges that pg_rewind needs
+    NO_REWIND = "rewind"  # the same, if the role has no password, so that a clone takes the place of a rewind
 
 
 class FailedTrial(NamedTuple):

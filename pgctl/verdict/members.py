@@ -13,6 +13,7 @@ from pgctl.model.picture import Source
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
+from pgctl.verdict import trials
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
 
@@ -213,6 +214,7 @@ def alerts(reading: Reading) -> Iterator[Finding]:
 
 
 def rewind(reading: Reading) -> Iterator[Finding]:
+    yield from trials.without_password(reading)
     unable = [answer.name for answer in reading.answers if answer.report.can_rewind is False]
     if not unable:
         return

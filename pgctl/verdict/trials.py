@@ -99,6 +99,20 @@ def logins(reading: Reading, *, trial: Trial) -> Iterator[Finding]:
         )
 
 
+def without_password(reading: Reading) -> Iterator[Finding]:
+    """Reports the members that cannot be rewound because their role has no password, as with Debian's file for Patroni."""
+    failures = dict(_failures(reading, Trial.NO_REWIND))
+    if not failures:
+        return
+    failure = next(iter(failures.values()))
+    remedy = (
+        f"{refusals.renewal(failure.role)}, and let pg_hba admit it from the members. Then put the password into "
+        f"postgresql.authentication of each member's file, and run `{reading.command('reload')}`"
+    )
+    problem = f"pg_rewind cannot be used on {', '.join(failures)}"
+    yield Finding(problem, f"the role {failure.role} has no password there", remedy, cause=failure.message)
+
+
 def _login_fix(reading: Reading, failure: FailedTrial, member: str) -> str:
     if failure.hint:
         return failure.hint

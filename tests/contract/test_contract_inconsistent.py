@@ -5,9 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.config.sections import Credentials
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
+from pgctl.model.trials import Trial
+from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, Member, member, soon, stop_fast
@@ -85,6 +88,17 @@ def test_a_rewind_that_left_no_pg_control_is_named_as_the_cause(half_rewound: tu
     Path(alpha.section.data_dir, "global", "pg_control").write_bytes(b"")
     found = alpha.look()
     assert found.phase is Phase.UNREADABLE and "an interrupted rewind" in found.problem and "reinitialize" in found.problem
+
+
+def test_a_role_without_a_password_is_no_reason_to_wait_for_a_rewind(tmp_path: Path, pg_bindir: Path) -> None:
+    """Debian's file for Patroni has no such password. The failure must count, so that a clone follows."""
+    without = Credentials("rewinder")
+    with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir, rewind=without) as beta:
+        beta.clone_of(alpha.bootstrap())
+        with pytest.raises(ServerError, match="the role rewinder has no password") as failure:
+            beta.server.rewind(alpha.upstream(), beta.standby_conf(alpha))
+        assert not isinstance(failure.value, NotBegun)
+        assert trials.try_rewind(beta.server.configured(), alpha.upstream()).trial == Trial.NO_REWIND
 
 
 def test_obstacles_to_a_rewind_are_not_taken_for_broken_data(tmp_path: Path, pg_bindir: Path) -> None:

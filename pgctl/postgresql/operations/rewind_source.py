@@ -24,7 +24,8 @@ SELECT rolsuper OR pg_has_role(to_regrole('pg_checkpoint'), 'USAGE') FROM pg_rol
 def check(instance: Instance, source: Upstream) -> int:
     """Returns the source's timeline. Raises NotBegun if it is no primary, or if the rewind role lacks a privilege.
 
-    pg_rewind's own message about privileges may be in any language.
+    pg_rewind's own message about privileges may be in any language. Raises ServerError if the role has no password and
+    needs one. Waiting does not help then, so it counts as a failed rewind, and a clone follows.
     """
     deadline = instance.after(_ANSWER_WITHIN)
     try:
@@ -34,6 +35,10 @@ def check(instance: Instance, source: Upstream) -> int:
                 raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
             return int(conn.row(f"SELECT {_TIMELINE}", None, deadline)[0], 16)
     except ServerError as error:
+        role = connection.rewind_role(instance)
+        if connection.lacks_password(role, error):
+            message = f'pg_rewind cannot log in to "{source.name}", because the role {role.username} has no password'
+            raise ServerError(message, detail=str(error), hint="Set postgresql.authentication.rewind.") from error
         raise _unusable(source, error) from error
 
 

@@ -28,6 +28,7 @@ _PASSING = ("57", "40", "55P03", "53")
 _GONE = ("3D000", "55000")
 """SQLSTATEs: the database has just been dropped or closed."""
 _READ_ONLY = "25006"
+_LOGIN_REFUSED = "28000"
 _OF_OWN_SESSION = ("28", "42501", "0A000", "22021", "22P05", _READ_ONLY)
 """SQLSTATEs that say nothing of other clients: the agent's role is kept out, or names cannot be converted to UTF-8."""
 _DATABASE_WITHIN = Seconds(10.0)
@@ -107,6 +108,8 @@ def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
             return None
         if not _is_failure(error, upstream):
             raise
+        if connection.lacks_password(role, error):
+            return FailedTrial(Trial.NO_REWIND, upstream.name, _said(error), _LOGIN_REFUSED, role.username)
         hint = "" if _sqlstate(error) else error.hint
         return FailedTrial(Trial.REWIND, upstream.name, _said(error), _sqlstate(error), role.username, hint)
     return None

@@ -164,6 +164,12 @@ def rewind_role(instance: Instance) -> Credentials:
     return instance.section.rewind if instance.section.rewind.username else instance.section.superuser
 
 
+def lacks_password(role: Credentials, error: ServerError) -> bool:
+    """Returns whether a server has refused this login, and the role has no password to offer."""
+    is_refused = isinstance(error, SessionRefused) and error.sqlstate.startswith(_LOGIN_REFUSED)
+    return not role.password and (is_refused or "fe_sendauth" in error.detail)
+
+
 def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant, options: str = "") -> "Connection":
     """A connection to another server's database as `role`. Raises ServerError."""
     return _open(instance, role, {**_address(upstream), "dbname": upstream.database}, "rewind", deadline, options=options)
