@@ -1,5 +1,6 @@
 #!/bin/sh
 # hosts-deb.sh [COMMIT]: makes the package of this tree, or of COMMIT, for the Debian of hosts.sh, and prints its path.
+# pgctl-full lies beside it.
 #
 # It is kept in the cache, that of a tree for a day. For another Debian than this machine's (SUITE) it is made in a throwaway
 # copy of the hosts' own, with this machine's network and certificates; that needs root.
@@ -14,7 +15,7 @@ tree=tree-$(fingerprint pgctl completion docs/pgctl.1 monitoring systemd scripts
 out=$packages/${1:-$tree}-${PGCTL_TARGET:-$suite}
 mkdir -p "$out" && touch "$out"
 exec 9<"$out" && flock 9 # another run may be making the same one
-! ls "$out"/pgctl* 2>/dev/null || exit 0
+! ls "$out"/pgctl[_-][0-9]* 2>/dev/null || exit 0
 find "$packages" -maxdepth 1 -name 'tree-*' -mtime +0 -exec rm -rf {} +
 
 place=$(mktemp -d)
@@ -38,6 +39,7 @@ else
     base=$(scripts/hosts.sh root)
     in_copy_of "$base" "$place" /source/scripts/deb.sh >&2
 fi
+find "$source/dist" -name 'pgctl-full*' -exec mv -t "$out" {} +
 name=$(ls "$source/dist")
 mv "$source/dist/$name" "$out/partial" && mv "$out/partial" "$out/$name"
 echo "$out/$name"

@@ -40,7 +40,7 @@ jobs:
         run: |
           sha256sum --check SHA256SUMS
           sudo apt-get update -q
-          sudo apt-get install -y -q --install-recommends ./pgctl_*~ubuntu24.04_"$(dpkg --print-architecture)".deb
+          sudo apt-get install -y -q --install-recommends ./pgctl*~ubuntu24.04_"$(dpkg --print-architecture)".deb
       - name: Set up a cluster of one, and keep a row through a restart
         working-directory: /
         run: |

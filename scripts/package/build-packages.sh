@@ -1,9 +1,12 @@
 #!/bin/sh
-# build-packages.sh DIRECTORY [TARGET...]: makes packages in DIRECTORY, and prints their paths. It runs on Debian or Ubuntu.
+# build-packages.sh DIRECTORY [TARGET...]: makes packages in DIRECTORY, and prints the path of each pgctl. It runs on Debian or Ubuntu.
 #
 # A target is a system of systems.txt with a processor, such as el9-amd64 or ubuntu24.04-arm64. The default is this machine, even
 # if it is not listed. A package holds a virtual environment for /opt/pgctl, with the libraries that pgctl needs and the client
 # of every DCS, since those of a system may be too old. It runs on the system's own Python. No program of a target is run here.
+#
+# Each target gets two packages. pgctl has the programs, and brings no server along, for a host may have its own. Debian's
+# etcd-server, for example, would take over the unit and the data of another etcd. pgctl-full adds all that a new host needs.
 set -eu
 umask 022
 out=$(realpath -m "${1:?name the directory for the packages}") && shift
@@ -15,6 +18,9 @@ cd "$(dirname "$0")/../.."
 summary="keeps a PostgreSQL cluster available"
 description="A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
 hosts become a cluster: pgctl setup on the first one, pgctl join on the next."
+full_summary="pgctl with the servers that a new cluster needs"
+full_description="Brings PostgreSQL, etcd, pgBackRest and the proxies along. It is not for a host
+that runs any of them already, such as a member of a Patroni cluster."
 majors=$(seq 19 -1 13)
 recommended="pgbackrest, haproxy, pgbouncer, keepalived"
 
@@ -43,6 +49,12 @@ END
 
 before_removal() {
     cat <<'END'
+for link in /etc/systemd/system/*.service.d/pgctl.conf; do
+    [ -e "$link" ] || continue
+    echo "pgctl: $link lets a unit of Patroni run pgctl-agent, so that member could not start again." >&2
+    echo "Roll back first: stop the unit, remove that file, run systemctl daemon-reload, and start the unit." >&2
+    exit 1
+done
 if [ -d /run/systemd/system ]; then
     systemctl disable --now pgctl-proxy.path # first: it would start the next one again
     systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
@@ -53,7 +65,7 @@ fi || exit
 END
 }
 
-# Fills $root with the files of $target.
+# Fills $root with the files of pgctl for $target, and $full with those of pgctl-full.
 lay_out() {
     home=$root/opt/pgctl
     site=$home/lib/python$python/site-packages
@@ -75,7 +87,7 @@ lay_out() {
     rm -rf "${site:?}/lib"
     install -Dm 644 -t "$root/usr/lib/systemd/system" systemd/pgctl-*
     sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/pgctl-*.service
-    install -Dm 644 systemd/policy/80-pgctl.preset "$root/usr/lib/systemd/system-preset/80-pgctl.preset"
+    install -Dm 644 systemd/policy/80-pgctl.preset "$full/usr/lib/systemd/system-preset/80-pgctl.preset"
     install -Dm 644 systemd/policy/needrestart.conf "$root/etc/needrestart/conf.d/pgctl.conf"
 
     scripts/package/licenses.sh "$site" "$root/usr/share/doc/pgctl/licenses"
@@ -116,7 +128,7 @@ pack_deb() {
     [ "$python" != "$own_python" ] || /usr/bin/python3 -m compileall -q -s "$root" -p / "$root/opt/pgctl/lib"
     mkdir "$root/DEBIAN"
     # With "~" the package for a later system is the newer one. The units reload their programs by /bin/kill, which is in procps.
-    # Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
+    # apt installs nothing that is only suggested, but keeps it. So an update removes nothing that an earlier pgctl has brought.
     cat >"$root/DEBIAN/control" <<END
 Package: pgctl
 Version: $version~$system
@@ -124,8 +136,8 @@ Architecture: $architecture
 Maintainer: The pgctl authors
 Section: database
 Priority: optional
-Depends: python$python, libssl3t64 | libssl3, procps, postgresql$(printf ' | postgresql-%s' $majors)
-Recommends: $recommended, etcd-server, iproute2
+Depends: python$python, libssl3t64 | libssl3, procps
+Suggests: postgresql, $recommended, etcd-server, iproute2
 Description: $summary
 $(echo "$description" | sed 's/^/ /')
 END
@@ -135,6 +147,23 @@ END
     chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
     package=pgctl_$version~${system}_$architecture.deb
     dpkg-deb -Zzstd -z3 --root-owner-group --build "$root" "$place/$package" >/dev/null
+
+    mkdir "$full/DEBIAN"
+    # Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
+    cat >"$full/DEBIAN/control" <<END
+Package: pgctl-full
+Version: $version~$system
+Architecture: $architecture
+Maintainer: The pgctl authors
+Section: database
+Priority: optional
+Depends: pgctl (>= $version~$system), postgresql$(printf ' | postgresql-%s' $majors)
+Recommends: $recommended, etcd-server, iproute2
+Replaces: pgctl (<< $version~$system)
+Description: $full_summary
+$(echo "$full_description" | sed 's/^/ /')
+END
+    dpkg-deb -Zzstd --root-owner-group --build "$full" "$place/pgctl-full${package#pgctl}" >/dev/null
 }
 
 pack_rpm() {
@@ -153,12 +182,16 @@ Summary: $summary
 License: MIT
 AutoReqProv: no
 Requires: /usr/bin/python$python, findutils, hostname, systemd, util-linux
-Requires: ($(printf 'postgresql%s-server or ' $majors)postgresql-server)
-Recommends: $recommended, etcd, iproute
 %description
 $description
+%package full
+Summary: $full_summary
+Requires: pgctl >= $version, ($(printf 'postgresql%s-server or ' $majors)postgresql-server)
+Recommends: $recommended, etcd, iproute
+%description full
+$full_description
 %install
-cp -al "$root/." "%{buildroot}"
+cp -al "$root/." "$full/." "%{buildroot}"
 %posttrans
 $(after_installation)
 %preun
@@ -170,10 +203,12 @@ $(before_removal)
 /usr/share/doc/pgctl
 $(find "$root/usr" -type d -name pgctl -prune -o ! -type d -printf '/usr/%P\n')
 $(find "$root/etc" -type f -printf '%%config(noreplace) /etc/%P\n')
+%files full
+$(find "$full" -type f -printf '/%P\n')
 END
     # /etc/pgctl is not listed: setup gives it to postgres, and rpm would give it back to root at each upgrade.
     rpmbuild -bb --target "$processor-linux" --define "_topdir $place/rpm" --define "_dbpath $place/rpm/db" --define "_rpmdir $place" \
-        --define "_rpmfilename $package" --define "_buildhost localhost" "$place/pgctl.spec" >"$place/log" 2>&1 ||
+        --define "_rpmfilename %%{NAME}${package#pgctl}" --define "_buildhost localhost" "$place/pgctl.spec" >"$place/log" 2>&1 ||
         fail "rpmbuild failed" "$(tail -n 9 "$place/log")"
 }
 
@@ -230,12 +265,13 @@ version=$(echo "${wheel##*/}" | cut -d - -f 2 | sed 's/\.dev/~/')
 
 mkdir -p "$out"
 root=$place/root
+full=$place/full
 for target; do
     say "making the package for $target"
     look_up
     lay_out
     "pack_$format"
-    rm -rf "$root"
-    mv "$place/$package" "$out"
+    rm -rf "$root" "$full"
+    mv "$place/$package" "$place/pgctl-full${package#pgctl}" "$out"
     echo "$out/$package"
 done

@@ -40,6 +40,11 @@ def at_once(action, hosts):
         list(pool.map(action, hosts))
 
 
+def full_package(package):
+    """Returns the path of the pgctl-full that was built with this package."""
+    return package.with_name("pgctl-full" + package.name.removeprefix("pgctl"))
+
+
 def url_in(output):
     """Returns the application's connection string that `pgctl setup --database` has printed."""
     return re.search(r"postgresql://.*", output)[0]
@@ -81,8 +86,10 @@ class Host(Shell):
         self._hosts.control("mend", self.number)
 
     def install(self, package=None):
-        """Installs a package of pgctl, by default the one under test."""
-        self.run(f"cat >pgctl.deb && {_INSTALL} pgctl.deb >/dev/null", stdin=(package or self._hosts.package).read_bytes())
+        """Installs a package of pgctl, by default the one under test, and its pgctl-full if it has one."""
+        package = package or self._hosts.package
+        for each in filter(Path.exists, (package, full_package(package))):
+            self.run(f"cat >pgctl.deb && {_INSTALL} pgctl.deb >/dev/null", stdin=each.read_bytes())
 
     def sql(self, statements, database="postgres", **options):
         """Runs the statements one by one as the superuser, and returns their rows."""
@@ -249,7 +256,11 @@ class Hosts:
 
     def install_packages(self, names, on=None):
         """Installs packages of Debian, by default on all hosts. These reach no archive, so the files go to /srv/debs."""
-        directory = self.shared / "debs" / names.replace(" ", "-")
+        directory = self.download_packages(names, self.shared / "debs" / names.replace(" ", "-"))
+        at_once(lambda host: host.run(f"{_INSTALL} /srv/debs/{directory.name}/*.deb >/dev/null"), on or self)
+
+    def download_packages(self, names, directory):
+        """Fetches these packages with all that a new host lacks for them, once, and returns the directory."""
         if not directory.exists():
             (directory / "partial").mkdir(parents=True)
             status = Path(script("scripts/hosts.sh root", self.environment), "var/lib/dpkg/status")
@@ -258,7 +269,7 @@ class Hosts:
                 f"-o Dir::Cache::archives={directory} -o Dir::State::status={status} "
                 f"-o Debug::NoLocking=1 install {names}"  # it only reads that status, as other runs may at the same time
             )
-        at_once(lambda host: host.run(f"{_INSTALL} /srv/debs/{directory.name}/*.deb >/dev/null"), on or self)
+        return directory
 
     def spawn(self, command, shell=None, **options):
         """Starts a command, by default as a client, that ends with the test at the latest. The options go to Popen."""

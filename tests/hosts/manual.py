@@ -6,7 +6,7 @@ import shlex
 import shutil
 import sys
 
-from tests.hosts.machines import script
+from tests.hosts.machines import full_package, script
 from tests.rehearsal.pages import ROOT
 
 _S3 = "192.0.2.200"
@@ -34,6 +34,7 @@ def rehearse(hosts, part=None, count=3):
         elif part == "second-site":
             hosts.control("serve", "python3", "tests/hosts/wan.py")
     shutil.copy(hosts.package, hosts.shared / "pgctl_0.deb")
+    shutil.copy(full_package(hosts.package), hosts.shared / "pgctl-full_0.deb")
     options = f"{'--record' if os.environ.get('RECORD') else ''} {os.environ.get('PLAY', '')}"
     options += f" --part {part}" if part else ""
     # Each of its commands and waits has a deadline.

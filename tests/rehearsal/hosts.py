@@ -24,7 +24,7 @@ mkdir -p /etc/ssl/certs /etc/cron.d && cat /srv/example.crt >>/etc/ssl/certs/ca-
 ln -sf /etc/ssl/certs/ca-certificates.crt /usr/lib/ssl/cert.pem
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/unsafe-io
 echo 'deb [trusted=yes] file:/srv/archive/production ./' >/etc/apt/sources.list
-apt-get -qq update && apt-get -qq install sudo && cp /srv/pgctl_*.deb .
+apt-get -qq update && apt-get -qq install sudo && cp /srv/pgctl*.deb .
 """
 
 

@@ -27,7 +27,7 @@ new -subj "/CN=Example databases" -keyout org-ca.key -out org-ca.crt -CA org-roo
 cat org-root.crt >>org-ca.crt
 """
 # The same package with a later number.
-_NEXT_RELEASE = r"""
+NEXT_RELEASE = r"""
 rm -rf /tmp/next && dpkg-deb -R /srv/pgctl_*.deb /tmp/next && cd /tmp/next
 own=$(pgctl --version | grep -o '[0-9]*\.[0-9]*\.[0-9]*' | head -n 1) && next=${own%.*}.$((${own##*.} + 1))
 sed -i "s/^Version: .*/Version: $next/" DEBIAN/control
@@ -208,7 +208,7 @@ def new_host(host):
 
 def install(host):
     hosts.prepare(host)
-    hosts.run(host, "DEBIAN_FRONTEND=noninteractive apt-get -y install ./pgctl_*.deb")
+    hosts.run(host, "DEBIAN_FRONTEND=noninteractive apt-get -y install ./pgctl*.deb")
 
 
 def replace_member(stage, section):
@@ -348,8 +348,8 @@ def _upgrade(stage, section, part):
 
 
 def new_release(stage, section):
-    hosts.run("db1", f"set -e{_NEXT_RELEASE}")
-    on_all(lambda host: hosts.run(host, "rm -f pgctl_*.deb && cp /srv/next.deb pgctl_next.deb"))
+    hosts.run("db1", f"set -e{NEXT_RELEASE}")
+    on_all(lambda host: hosts.run(host, "rm -f pgctl*.deb && cp /srv/next.deb pgctl_next.deb"))
     agents = partial(on_all, lambda host: hosts.run(host, "systemctl show -P InvocationID pgctl-agent"))
     before = agents()
     stage.play(section.commands)
