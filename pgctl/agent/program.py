@@ -18,7 +18,7 @@ from pgctl.agent import refusal
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent
-from pgctl.config import check, load, local, machine, privileges, sample, table
+from pgctl.config import check, load, local, machine, privileges, sample, table, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
@@ -39,6 +39,7 @@ class Arguments:
     """The parsed command line."""
 
     file: str | None = None
+    instead_of: str | None = None
     validate_config: bool = False
     generate_sample_config: bool = False
     ignore_listen_port: bool = False
@@ -48,6 +49,8 @@ def arguments(words: Sequence[str]) -> Arguments:
     """Parses the command line. Exits with 2 on a usage error."""
     if not words or (len(words) == 1 and not words[0].startswith("-")):
         return Arguments(words[0] if words else None)  # the usual start of an agent needs no parser
+    if len(words) == 2 and words[0] == units.INSTEAD_OF:
+        return Arguments(instead_of=words[1])
     import argparse
 
     parser = argparse.ArgumentParser(
@@ -55,7 +58,9 @@ def arguments(words: Sequence[str]) -> Arguments:
         description="Keeps one PostgreSQL server of a cluster available.",
         epilog="`pgctl-agent rules` prints the tables by which it decides.",
     )
-    parser.add_argument("file", nargs="?", metavar="FILE", help="configuration file or directory; default: environment")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("file", nargs="?", metavar="FILE", help="configuration file or directory; default: environment")
+    source.add_argument(units.INSTEAD_OF, metavar="UNIT", help="take the configuration that this unit gives to Patroni")
     parser.add_argument("--version", action="version", version=f"pgctl-agent {__version__}")
     parser.add_argument("--validate-config", action="store_true", help="print every error in the configuration, and exit")
     parser.add_argument(
@@ -88,6 +93,10 @@ def main(words: list[str] | None = None) -> int:
         if chosen.file == "rules":
             decide.show(RULES, print)
             return ExitCode.DONE
+        if chosen.instead_of:
+            unit = units.read(chosen.instead_of)
+            environment = {**units.variables(unit), **environment} if chosen.validate_config else environment
+            chosen.file = units.patronis_file(unit, environment)
         if chosen.validate_config:
             return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)
         if init.needed():

@@ -181,6 +181,8 @@ class CommandContext:
                 f"you may not read {unreadable[0]}",
                 hint="Use `sudo pgctl ...`, or your own file: `sudo pgctl access new NAME > ~/.config/pgctl/pgctl.yaml`",
             )
+        if self.configuration().store is None and len(files := load.patroni_units()) > 1:
+            raise ConfigError("this host has several members", hint=f"Name the file of one with -c: {', '.join(files)}.")
         if self.configuration().store is None:
             raise ConfigError(
                 "there is no configuration on this host",

@@ -8,9 +8,10 @@ import os
 import stat
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cache
 from typing import Any
 
-from pgctl.config import build, dcs_url, file_paths, privileges, table, text_files, variables, yaml_text
+from pgctl.config import build, dcs_url, file_paths, privileges, table, text_files, units, variables, yaml_text
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.model.values import merge
@@ -22,7 +23,7 @@ CTL_DEFAULTS = (
     "/etc/pgctl/pgctl.yaml",
     "/etc/patroni/patroni.yml",
 )
-"""The command line's configuration files; the first that exists counts, unless one is named."""
+"""The command line's configuration files; the first that exists counts, unless one is named. See also `_defaults`."""
 CTL_VARIABLES = ("PGCTL_CONFIG_FILE", "PATRONICTL_CONFIG_FILE")
 DCS_VARIABLES = ("PGCTL_DCS_URL", "DCS_URL")
 
@@ -92,7 +93,7 @@ def ctl_document(
     environment = dict(os.environ) if environment is None else environment
     path = ctl_path(path, environment)
     _require_file(path)  # a variable in its place could be another cluster's configuration
-    return document(path, environment)
+    return document(path, {**_unit_variables(path), **environment})
 
 
 def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
@@ -181,13 +182,38 @@ def environment() -> Mapping[str, str]:
 
 def unreadable_defaults() -> list[str]:
     """The command line's configuration files that exist and that this user may not read."""
-    paths = map(os.path.expanduser, CTL_DEFAULTS)
-    return [path for path in paths if os.path.exists(path) and not os.access(path, os.R_OK)]
+    return [path for path in _defaults() if os.path.exists(path) and not os.access(path, os.R_OK)]
 
 
 def _default_path() -> str | None:
-    paths = map(os.path.expanduser, CTL_DEFAULTS)
-    return next((path for path in paths if os.access(path, os.R_OK)), None)
+    return next((path for path in _defaults() if os.access(path, os.R_OK)), None)
+
+
+def _defaults() -> list[str]:
+    """Returns CTL_DEFAULTS, and the file of this host's unit of Patroni if there is only one.
+
+    That file precedes the host's other files if the unit runs the agent. Otherwise it comes last.
+    """
+    of_user = [os.path.expanduser(path) for path in CTL_DEFAULTS if path.startswith("~")]
+    of_host = [path for path in CTL_DEFAULTS if not path.startswith("~")]
+    if len(patroni_units()) != 1:
+        return [*of_user, *of_host]
+    ((path, (unit, _)),) = patroni_units().items()
+    return [*of_user, path, *of_host] if unit.runs_agent else [*of_user, *of_host, path]
+
+
+@cache
+def patroni_units() -> Mapping[str, tuple[units.Unit, Mapping[str, str]]]:
+    """Returns this host's units of Patroni and their variables, by their configuration files.
+
+    They are read once, because root may become a user who cannot read them.
+    """
+    return {path: (unit, units.variables(unit)) for path, unit in units.by_configuration().items()}
+
+
+def _unit_variables(path: str | None) -> Mapping[str, str]:
+    """Returns the variables with which a unit completes this file, such as a password."""
+    return patroni_units()[path][1] if path and path in patroni_units() else {}
 
 
 def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import hashlib
 import os
 from collections.abc import Mapping
 
-from pgctl.config import build, load
+from pgctl.config import build, load, units
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
 from pgctl.primitives.errors import ConfigError
@@ -33,7 +33,9 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
     )
     ignored = ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
     load.raise_errors([problem for problem in reader.problems if not problem.place.startswith(ignored)], source)
-    return configuration
+    # What is merely started from within a service, such as cron, inherits that variable.
+    is_service = environment.get("SYSTEMD_EXEC_PID") == str(os.getpid())
+    return configuration._replace(unit=units.of_process(os.getpid())) if is_service else configuration
 
 
 def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:
@@ -43,7 +45,8 @@ def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:
     systemd's directory or /run/pgctl. Otherwise it is beside the data directory, which no program cleans up as it does /tmp.
     """
     real = os.path.realpath(data_dir)
-    base = named or environment.get("RUNTIME_DIRECTORY", "").split(":")[0]
+    of_unit = environment.get("RUNTIME_DIRECTORY", "").split(":")  # a unit of Patroni may have one of its own too
+    base = named or ("/run/pgctl" if "/run/pgctl" in of_unit else of_unit[0])
     if not base and os.access("/run/pgctl", os.W_OK):
         base = "/run/pgctl"
     if not base and _may_create(os.path.dirname(real)):

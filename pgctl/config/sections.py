@@ -205,6 +205,8 @@ class Configuration(NamedTuple):
     """One sentence for each value that is not used as written."""
     secrets: Mapping[str, str] = {}
     """Place → password or token, except for those of database roles."""
+    unit: str = ""
+    """The service of systemd whose main process this is."""
 
     def __repr__(self) -> str:
         return f"Configuration({self.source})"
