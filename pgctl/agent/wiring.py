@@ -47,7 +47,7 @@ from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import MemberConfig
-from pgctl.model import addresses, membership, sync
+from pgctl.model import addresses, agent_advice, membership, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
 from pgctl.model.error_messages import NOT_REPEATED, Subject
@@ -392,6 +392,7 @@ def host_of(configuration: Configuration) -> MemberConfig:
         port=postgres.port,
         memory=machine.memory(),
         dcs=configuration.store.kind,
+        unit="" if configuration.unit == agent_advice.AGENT else configuration.unit,
         registers_service=bool(parse_bool(configuration.store.options.get("register_service"))),
         two_passwords=bool(postgres.replication.previous_password),
         warnings=tuple(filter(None, (configuration.rest.warning,))),

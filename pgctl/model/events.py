@@ -122,6 +122,8 @@ class Reported(NamedTuple):
     config: str = ""
     """A digest of the settings."""
     members: Mapping[str, str] = MappingProxyType({})
+    unit: str = ""
+    """The leader's `Member.unit`. Hints need it when no member has a key any more."""
 
 
 class Journal(NamedTuple):
@@ -265,4 +267,5 @@ def read(text: str) -> Journal:
 
 
 def write(journal: Journal) -> str:
-    return json_values.dump({"seen": journal.reported._asdict(), "events": [to_mapping(event) for event in journal.events]})
+    seen = {name: value for name, value in journal.reported._asdict().items() if value or name != "unit"}
+    return json_values.dump({"seen": seen, "events": [to_mapping(event) for event in journal.events]})

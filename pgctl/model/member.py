@@ -238,6 +238,8 @@ class Member(NamedTuple):
     """The agent at `api_url` must belong to this cluster. It is not stored, but follows from where the address was read."""
     drained: bool = False
     """Its agent has applied a drain to its tags."""
+    unit: str = ""
+    """The systemd unit that runs its agent, if that is not pgctl-agent."""
 
     @classmethod
     def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":

@@ -297,7 +297,7 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = reading.explanation(of_member[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
-            program = agent_advice.program(cluster, name, reading.answers)
+            program = agent_advice.service(cluster, name, reading.answers)
             remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
         elif name in cluster.settings.slots:
             owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")

@@ -13,7 +13,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import event_text, expectations, membership, restarts
+from pgctl.model import agent_advice, event_text, expectations, membership, restarts
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member_report
@@ -115,6 +115,7 @@ def overview(
     document: Document = {
         "scope": snapshot.scope,
         "name": snapshot.view.me,
+        "unit": snapshot.view.host.unit or agent_advice.AGENT,
         "may": may,
         "verdict": judge.document(verdict),
         "writes": {"work": found.work, "why": found.why, **({"since": date(since)} if since is not None else {})},

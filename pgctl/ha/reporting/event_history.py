@@ -63,7 +63,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> Journal:
         known = _settle(known)
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
-    seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members)
+    seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
     return Journal(known if known == before.events else events.trimmed(known), seen, True)
 
 

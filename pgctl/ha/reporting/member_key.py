@@ -203,6 +203,7 @@ def member(view: ReadView) -> Member:
         settings_copy=kept_settings.of_leader(view),
         kept=view.cluster.kept if view.leads else {},
         fast_failover_on=host.dcs if view.settings.fast_failover else "",
+        unit=host.unit,
     )
 
 

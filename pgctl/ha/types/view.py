@@ -143,6 +143,8 @@ class MemberConfig:
     """Bytes; 0 if unknown."""
     dcs: str = ""
     """The kind of its DCS."""
+    unit: str = ""
+    """See `Member.unit`."""
     registers_service: bool = False
     """Clients find the members through Consul's catalog."""
     site: str | None = None

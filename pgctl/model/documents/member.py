@@ -72,6 +72,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         settings_copy=_read_copy(own.get("settings")),
         kept=json_values.fields(own.get("kept")),
         fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
+        unit=json_values.text(own.get("unit")) or "",
     )
 
 
@@ -127,6 +128,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "settings": member.settings_copy._asdict() if member.settings_copy else None,
         "kept": dict(member.kept),
         "fast_failover_on": member.fast_failover_on,
+        "unit": member.unit,
     }
     return {key: value for key, value in written.items() if value}
 

@@ -14,20 +14,23 @@ import pgctl
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import data_dir_lock, updates
+from pgctl.config import units
+from pgctl.model.agent_advice import AGENT
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest.operation import DryRun
 from pgctl.setup import host
 from pgctl.upgrade.outdated import AgentRelease
 
 
-def why_not(pid: int) -> str | None:
+def why_not(pid: int, processes: str = "/proc") -> str | None:
     """Why no agent would follow if this process ended; None if one would."""
+    name = units.of_process(pid, processes) or AGENT
     try:
-        unit = host.run(("systemctl", "show", "--property", "MainPID,Restart", "pgctl-agent"), timeout=5.0).split()
+        unit = host.run(("systemctl", "show", "--property", "MainPID,Restart", "--", name), timeout=5.0).split()
     except PgctlError:
         unit = []
     if not pid or f"MainPID={pid}" not in unit:
-        return "it does not run as systemd's unit pgctl-agent"
+        return "it does not run as a unit of systemd"
     return None if "Restart=always" in unit else "its unit lacks Restart=always"
 
 

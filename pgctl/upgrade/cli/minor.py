@@ -12,7 +12,7 @@ from pgctl.cli.operations import leader_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.session import Login
-from pgctl.model import forecast, sync_eligibility
+from pgctl.model import agent_advice, forecast, sync_eligibility
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
@@ -78,7 +78,11 @@ def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
     if cluster.settings.pause:
         found.append("the cluster is in maintenance mode: `pgctl resume` ends it")
     if len(cluster.members) < 2:
-        restart = "systemctl restart pgctl-agent" if installed.agents else "pgctl restart"
+        restart = (
+            f"systemctl restart {agent_advice.unit(cluster, cluster.leader_name or '')}"
+            if installed.agents
+            else "pgctl restart"
+        )
         found.append(f"there is no standby that could take over: `{restart}` stops the server for some seconds")
     for name, host in installed.hosts.items():
         if isinstance(host, str) and name in installed.agents and installed.agents[name].before_1:
@@ -177,7 +181,8 @@ def _restart(context: CommandContext, cluster: Cluster, member: Member, installe
     if (refused := agents.request_restart(context, cluster, member, agent, login)) is not None:
         return refused
     if (missing := _await_all(context, cluster.scope, member, former=agent.running)) is not None:
-        return MemberResult(member.name, RequestOutcome.FAILED, f"{missing}. On its host: journalctl -u pgctl-agent")
+        unit = agent_advice.unit(cluster, member.name)
+        return MemberResult(member.name, RequestOutcome.FAILED, f"{missing}. On its host: journalctl -u {unit}")
     text = "; ".join((*(each.text for each in done), "its agent runs the installed release"))
     sentences = (*map(member_operations.describe, done), f"The agent on {member.name} runs the installed release now.")
     return MemberResult(member.name, RequestOutcome.DONE, text, sentence=" ".join(sentences))

@@ -1,9 +1,13 @@
 """Advice about an agent names the tool that runs it."""
 
+import re
+
 import pytest
 
-from pgctl.model import agent_advice, settings
+from pgctl.model import agent_advice, events, settings
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import member as documents
+from pgctl.model.events import Journal, Reported
 from pgctl.model.member import Member
 from pgctl.model.member_report import MemberReport
 from pgctl.model.peer_status import PeerStatus
@@ -40,3 +44,27 @@ def test_it_names_what_the_member_runs_or_else_what_its_cluster_does(advice, ver
     revisions = {"initialize": 1, "events": 2} if has_events else {"initialize": 1}
     text = advice(Cluster("prod", members=members, revisions=revisions), "a", answers)
     assert [program for program in ("patroni", "pgctl-agent") if program in text] == named
+
+
+def moved(name, unit):
+    return Member(name, version=COMPATIBLE_VERSION, unit=unit)
+
+
+@pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
+@pytest.mark.parametrize(
+    ("scope", "members", "last_leaders", "unit"),
+    [
+        ("prod", [moved("a", "patroni@15-main"), moved("b", "patroni")], "", "patroni@15-main"),
+        ("prod", [moved("a", ""), moved("b", "patroni")], "patroni", "pgctl-agent"),
+        ("prod", [moved("b", "postgres-ha"), Member("c", version="3.0.2")], "", "postgres-ha"),
+        ("prod", [Member("a", version="3.0.2"), moved("b", "postgres-ha")], "", "postgres-ha"),
+        ("prod", [], "patroni@15-main", "patroni@15-main"),
+        ("15-main", [Member("a", version="3.0.2")], "", "patroni@15-main"),
+        ("prod", [moved("a", "a;b")], "", "pgctl-agent"),
+    ],
+)
+def test_it_names_the_unit_that_runs_the_member(advice, scope, members, last_leaders, unit):
+    journal = events.read(events.write(Journal(reported=Reported("b", unit=last_leaders))))
+    members = tuple(documents.read_member(each.name, documents.write_member(each)) for each in members)
+    text = advice(Cluster(scope, members=members, journal=journal, revisions={"initialize": 1, "events": 2}), "a")
+    assert set(re.findall(r"(?:start|-u) ([^ `]+)", text)) == {unit}

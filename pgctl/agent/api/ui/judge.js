@@ -18,12 +18,12 @@ function verdict() {
 }
 
 function unanswered() {
-  const {name = location.host, members = []} = known.overview ?? {}
+  const {name = location.host, unit = "pgctl-agent", members = []} = known.overview ?? {}
   const last = known.answered
   const since = last && `Since ${clock(last)}, ${span(ago(last))} ago. The details below are from that time.`
   const others = members.length > 1 && "The names below lead to the other members' pages."
   const text = `The agent of ${name} ${known.problem ? "refuses to answer" : "is unreachable"}`
-  return {level: "gone", text, facts: [known.problem, since, others], command: "systemctl status pgctl-agent", on: name}
+  return {level: "gone", text, facts: [known.problem, since, others], command: `systemctl status ${unit}`, on: name}
 }
 
 function leading() {
@@ -69,7 +69,7 @@ function switchover() {
 /** What else is wrong, the worst first. */
 function findings() {
   if (known.failures) return []
-  const {name, verdict, own} = known.overview
+  const {name, unit = "pgctl-agent", verdict, own} = known.overview
   const found = verdict.findings.map(({impact, severity, problem, evidence, remedy, cause}) => ({
     level: impact === "advice" ? "note" : severity === "error" ? "bad" : "warn",
     text: problem.replace(/^(the|no|changed|there) /, word => word[0].toUpperCase() + word.slice(1)),
@@ -77,7 +77,7 @@ function findings() {
   }))
   if (own.cycle_age_s > 20 && !own.cut) {
     const facts = [`Its last cycle ended ${span(own.cycle_age_s)} ago.`]
-    found.unshift({level: "bad", text: `The agent of ${name} is stuck`, facts, command: "systemctl restart pgctl-agent", on: name})
+    found.unshift({level: "bad", text: `The agent of ${name} is stuck`, facts, command: `systemctl restart ${unit}`, on: name})
   }
   if (own.failsafe) found.push({level: "note", text: "Failsafe mode: the leader continues while all members agree"})
   const order = ["bad", "warn", "note"]

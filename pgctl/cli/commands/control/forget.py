@@ -42,7 +42,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
     if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
-        program = agent_advice.program(cluster, min(reasons))
+        program = agent_advice.service(cluster, min(reasons))
         raise RequestRefused(
             f"{', '.join(reasons)} cannot be forgotten while it runs",
             detail="; ".join(reasons.values()),

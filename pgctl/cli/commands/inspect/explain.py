@@ -57,7 +57,7 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
         if not cluster.members:
             raise PgctlError(
                 f"no agent of {cluster.scope} reports to the DCS",
-                hint=f"Start {agent_advice.program(cluster)} on the members' hosts.",
+                hint=f"Start {agent_advice.service(cluster)} on the members' hosts.",
             )
         members = target.select_members(cluster, names)
         return members, survey.with_answers(context, cluster)

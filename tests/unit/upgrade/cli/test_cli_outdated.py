@@ -103,15 +103,17 @@ def test_an_agent_from_before_1_that_pgctl_cannot_restart_is_no_internal_error()
     [
         ("echo Restart=always; echo MainPID=7", None),
         ("echo Restart=on-failure; echo MainPID=7", "its unit lacks Restart=always"),
-        ("echo Restart=always; echo MainPID=77", "it does not run as systemd's unit pgctl-agent"),
-        ("exit 1", "it does not run as systemd's unit pgctl-agent"),
+        ("echo Restart=always; echo MainPID=77", "it does not run as a unit of systemd"),
+        ("exit 1", "it does not run as a unit of systemd"),
     ],
 )
 def test_an_agent_ends_only_if_systemd_starts_the_next(tmp_path: Path, monkeypatch, unit: str, why: str | None) -> None:
-    (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{unit}\n")
+    (tmp_path / "7").mkdir()
+    (tmp_path / "7/cgroup").write_text("0::/system.slice/system-patroni.slice/patroni@15-main.service\n")
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\n[ "$5" = patroni@15-main ] || exit\n{unit}\n')
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert own_restart.why_not(7) == why
+    assert own_restart.why_not(7, str(tmp_path)) == why
 
 
 def test_what_is_installed_is_read_from_the_disk(tmp_path: Path) -> None:
