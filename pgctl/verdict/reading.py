@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
+from pgctl.config.units import Unit
 from pgctl.model import agent_advice, election, events, failover_outcome
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
@@ -50,6 +51,16 @@ class LoginProblem(NamedTuple):
     by_previous: bool = False
 
 
+class LocalUnit(NamedTuple):
+    """A systemd unit whose configuration file names the data directory of this host's member."""
+
+    unit: Unit
+    variables: frozenset[str] = frozenset()
+    """The names of those that it sets."""
+    is_own: bool = False
+    """Its file is the one that was read."""
+
+
 @dataclass(frozen=True, slots=True)
 class LocalAgent:
     """An agent's configuration on this host, as far as this user may read it."""
@@ -69,6 +80,8 @@ class LocalAgent:
     """Where a client on this host does not get through the proxies."""
     server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
     """Member → parameter → its value, and whether another file than the agent's sets it."""
+    units: tuple[LocalUnit, ...] = ()
+    document: Mapping[str, object] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True)

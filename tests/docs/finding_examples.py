@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import RestSection
+from pgctl.config.units import Unit
 from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
 from pgctl.model.backup import BackupState, RepositoryState, Run
@@ -28,7 +29,7 @@ from pgctl.model.values.pair import Address, Pair, Term
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
-from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
+from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading
 from tests.unit.agent import site
 from tests.unit.agent.site import END, GB
 
@@ -67,6 +68,10 @@ def answering(name, **changes) -> Reading:
     return replace(
         reading, answers=tuple(replace(each, **changes) if each.name == name else each for each in reading.answers)
     )
+
+
+_AGENTS_UNIT = LocalUnit(Unit("pgctl-agent", (("ExecStart", "pgctl-agent"),), True, True), is_own=True)
+_PATRONIS_UNIT = Unit("patroni", (("EnvironmentFile", "-/etc/patroni_env.conf"), ("LimitNOFILE", "65536")))
 
 
 def host(**fields) -> Reading:
@@ -300,11 +305,16 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
             )
         ),
     ),
+    "second-unit": (host(units=(_AGENTS_UNIT, LocalUnit(Unit("patroni", is_enabled=True)))),),
+    "unit-settings": (host(units=(_AGENTS_UNIT, LocalUnit(_PATRONIS_UNIT, frozenset({"PGBACKREST_REPO1_CIPHER_PASS"})))),),
     "lock-delay": (
         read(failover_delay=consul_rights.TOKEN_LACKS_RIGHT),
         read(failover_delay=consul_rights.LEADER_HAS_DELAY),
     ),
-    "rewind": (on("db3", can_rewind=False),),
+    "rewind": (
+        on("db3", can_rewind=False),
+        trial("db3", "rewind", "db1", "fe_sendauth: no password supplied", role="postgres"),
+    ),
     "clock": (answering("db3", date=_HALF_A_MINUTE_AHEAD),),
     "restart": (read(member("db3", pending_restart=True, pending_restart_reason=_PENDING)),),
     "memory": (

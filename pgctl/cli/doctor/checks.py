@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from pgctl import features
-from pgctl.cli.doctor import host
+from pgctl.cli.doctor import host, member_units
 from pgctl.verdict import checks, judge
 from pgctl.verdict.checks import Check
 from pgctl.verdict.finding import Finding, Severity
@@ -30,6 +30,10 @@ CHECKS = (
           _local(host.pooler_logins), after="open-api"),
     Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",
           lambda reading: [Finding(*reading.failover_delay)] if reading.failover_delay else [], after="open-api"),
+    Check("second-unit", _WARNING, "After a reboot, whichever starts first runs the member, each with its own file.",
+          _local(member_units.rivals), after="open-api"),
+    Check("unit-settings", _WARNING, "The server and its commands lack them, which may break archiving or the watchdog.",
+          _local(member_units.dropped_settings), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
           _local(host.warnings)),
 )  # fmt: skip

@@ -14,13 +14,14 @@ from pgctl.cli import own_hosts, session
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
-from pgctl.config import build, check, load, table
+from pgctl.config import build, check, load, table, units
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
+from pgctl.config.units import Unit
 from pgctl.dcs import factory
-from pgctl.model import addresses
+from pgctl.model import addresses, agent_advice
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.model.values import poolers
@@ -28,7 +29,7 @@ from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates
-from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
+from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _PARAMETERS = "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
@@ -203,6 +204,7 @@ def _now(context: CommandContext) -> datetime:
 
 def read_host(path: str | None) -> LocalAgent | None:
     """Reads the local agent's configuration, or returns None if there is none. Raises ConfigError for invalid YAML."""
+    services = _services()  # first, while root is still root
     document, source, known = load.ctl_document(path)
     section = document.get("postgresql")
     if not isinstance(section, dict) or section.keys() == {"authentication"}:  # a login alone is for `psql` and `query`
@@ -218,7 +220,30 @@ def read_host(path: str | None) -> LocalAgent | None:
         (*_mismatched_keys(reader), *faults),
         _certificates(reader),
         build.postgres(reader, "") if reader.text("postgresql.listen") else None,
+        units=tuple(_units_of(reader.text("postgresql.data_dir"), path, services)),
+        document=document,
     )
+
+
+def _services() -> list[tuple[str, Unit, Mapping[str, str]]]:
+    """Returns the units of Patroni and of the agent, each with its configuration file and its variables."""
+    services = [(path, unit, variables) for path, (unit, variables) in load.patroni_units().items()]
+    with suppress(ConfigError):
+        agent = units.read(agent_advice.AGENT)
+        if path := units.configuration_of(agent):
+            services.append((path, agent, units.variables(agent)))
+    return services
+
+
+def _units_of(
+    data_dir: str, own_path: str | None, services: list[tuple[str, Unit, Mapping[str, str]]]
+) -> Iterator[LocalUnit]:
+    """Yields the services that are known to be for this data directory."""
+    for path, unit, variables in services:
+        with suppress(ConfigError):
+            theirs = Reader(load.document(path, variables)[0]).text("postgresql.data_dir")
+            if theirs and os.path.realpath(theirs) == os.path.realpath(data_dir):
+                yield LocalUnit(unit, frozenset(variables), is_own=path == own_path)
 
 
 def _mismatched_keys(reader: Reader) -> Iterator[Problem]:

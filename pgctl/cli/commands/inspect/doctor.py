@@ -6,7 +6,7 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.doctor import checks, read
+from pgctl.cli.doctor import checks, differences, read
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
@@ -23,8 +23,9 @@ from pgctl.verdict.reading import Reading
 def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitCode:
     """Find what is wrong or risky, and say what to do.
 
-    Reads the cluster from its DCS, asks every member, and checks the configuration of this host's agent. Changes
-    nothing. Exits with status 1 when there is an error, and with 0 when there are only warnings.
+    Reads the cluster from its DCS, asks every member, and checks the configuration of this host's agent. If that
+    member runs Patroni, it also says what will be different with pgctl-agent. Changes nothing. Exits with status 1
+    when there is an error, and with 0 when there are only warnings.
     """
     if as_json:
         context.output_format = Format.JSON
@@ -37,6 +38,7 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
 def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     """Returns a few lines for each finding and the totals, or for programs a list of findings."""
     lines = [line for finding in found for line in lines_of(finding)]
+    lines += differences.lines(reading)
     errors = sum(finding.severity is Severity.ERROR for finding in found)
     verdict = judge.judge(reading)
     lines += [] if verdict.level is Level.HEALTHY else [verdict.headline]
