@@ -79,7 +79,7 @@ def rehearse(stage, making, chosen):
 def plan(part):
     """Returns the class of the stage, the sections that make the cluster, and the procedures of that part."""
     if part is None:
-        others = [page for page in pages.pages() if page.name not in _OWN_HOSTS.values()]
+        others = [page for page in pages.pages() if page.name not in (*_OWN_HOSTS.values(), "from-patroni.md")]
         return Stage, procedures.making(), procedures.plan(procedures.ORDER, others)
     own = [page for page in pages.pages() if page.name == _OWN_HOSTS[part]]
     if part == "move":
