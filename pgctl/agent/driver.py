@@ -198,6 +198,10 @@ class Driver:
             self._services.server.failures.clear(Subject.TASK, _REPEATED[type(request)])
         return answer  # type: ignore[no-any-return]
 
+    def read_replication(self) -> ServerState:
+        """Reads the server between two cycles: see `Server.probe_replication`. Raises ServerError."""
+        return self._with_probe(self._read_server(partial(self._services.server.probe_replication, self._server_state)))
+
     def wait_for(self, lane: str, work: Callable[[], A], work_key: object = None) -> A:
         """Runs work outside a cycle, for a third of the TTL at most. Raises ServerError, also on a timeout.
 
@@ -262,9 +266,7 @@ class Driver:
             case ReadCluster(hurried):
                 return self._read_cluster(_HURRIED_READ if hurried else self._dcs_read_budget())
             case ReadServer():
-                state = self._read_server()
-                probe = services.prober.attend(state, self.settings, services.jobs.running)
-                return replace(state, probe=probe, read_at=self._server_read_at)
+                return self._with_probe(self._read_server(services.server.probe))
             case ReadJobOwnership():
                 return services.jobs.owns
             case ReadLeaseDeadline():
@@ -372,12 +374,17 @@ class Driver:
         leadership.end_if_lock_lost(self._services, cluster.leader)
         return cluster
 
-    def _read_server(self) -> ServerState:
+    def _with_probe(self, state: ServerState) -> ServerState:
+        """Adds what the prober knows, and lets it begin its next probe."""
+        probe = self._services.prober.attend(state, self.settings, self._services.jobs.running)
+        return replace(state, probe=probe, read_at=self._server_read_at)
+
+    def _read_server(self, read: Callable[[Seconds], ServerState]) -> ServerState:
         """Reads the server's state. After a timeout it counts as hung, but a leader uses the last state for one TTL."""
         budget = self._budget(5.0)
         clock = self._services.clock
         try:
-            self._server_state = self._run_in_lane(_SERVER, partial(self._probe, budget), budget)
+            self._server_state = self._run_in_lane(_SERVER, partial(self._probe, read, budget), budget)
         except StillRunning:
             last_state_is_recent = clock.now() < self._server_read_at + self.settings.ttl
             if self._services.lease.read().held and last_state_is_recent:
@@ -386,14 +393,14 @@ class Driver:
         self._server_read_at = clock.now()
         return self._server_state
 
-    def _probe(self, budget: Seconds) -> ServerState:
+    def _probe(self, read: Callable[[Seconds], ServerState], budget: Seconds) -> ServerState:
         """Probes the server, and does so again if its postmaster has died meanwhile.
 
         A session outlives the postmaster for a moment, and may show that the walsenders are gone. The leader would then
         take its standbys out of `/sync`, and none of them could take over.
         """
         server = self._services.server
-        state = server.probe(budget)
+        state = read(budget)
         if state.phase is Phase.PRIMARY and state.postmaster is not None and server.has_died(state.postmaster):
             return server.probe(budget)
         return state

@@ -27,7 +27,7 @@ from pgctl.ha import cycle
 from pgctl.ha.actions import reconcile
 from pgctl.ha.cycle import CycleResult
 from pgctl.ha.sync import host_loss
-from pgctl.ha.types.effects import ReadServer, ReleaseLease
+from pgctl.ha.types.effects import ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.primitives.errors import PgctlError
@@ -154,7 +154,7 @@ class Loop:
         previous_view = self._watched_view
         try:
             self._driver.begin()
-            server = self._driver.perform(ReadServer())
+            server = self._driver.read_replication()
             # The next probe is compared with this one, to see whether the standbys have confirmed this one's position.
             self._watched_view = replace(previous_view, server=server)
             return not reconcile.unchanged(previous_view, server)

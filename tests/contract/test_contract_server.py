@@ -136,6 +136,29 @@ def test_probes_keep_one_connection(alpha: Member) -> None:
     assert alpha.sql(query) == [first]
 
 
+def test_a_probe_of_the_replication_renews_only_that_until_something_else_happens(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+
+    def probe(last):
+        """No whole reading has this mark."""
+        return alpha.server.probe_replication(replace(last, archive_hole="kept"), Seconds(PATIENCE))
+
+    before = alpha.look()
+    alpha.sql("CREATE TABLE public.written ()")
+    stop_fast(beta)
+    wait_for(lambda: not probe(before).senders, what="the walsender to end")
+    renewed = probe(before)
+    assert before.senders and renewed.lsn > before.lsn and renewed.archive_hole == "kept"
+
+    alpha.sql("ALTER ROLE rewinder SET synchronous_commit = off")
+    whole = probe(renewed)
+    assert (whole.local_commits, whole.archive_hole) == ("the role rewinder", "")
+    alpha.server.write_conf(alpha.primary_conf(sync_names="beta"), reload=True)
+    wait_for(lambda: probe(whole).sync_names == "beta", what="the new names")
+    stop_fast(alpha)
+    assert alpha.look().phase is Phase.DOWN and probe(whole).phase is Phase.DOWN
+
+
 def test_the_log_in_the_data_directory_stays_within_its_bound(alpha):
     """The server goes on writing to it, and what it said last can still be read."""
     log = Path(alpha.section.data_dir) / "log" / "server.log"

@@ -122,6 +122,9 @@ class LocalServer:
         """Simulated clients keep no session on a standby."""
         return Sessions()
 
+    def probe_replication(self, last: ServerState, budget: float) -> ServerState:
+        return self.probe(budget)
+
     def probe(self, budget: float) -> ServerState:
         self._step(budget)
         server = self.model

@@ -65,6 +65,8 @@ class Probe:
         self._backend: int | None = None
         """The process of the session that is kept."""
         self._last: ServerState | None = None
+        self._epoch: object = None
+        """The `queries.epoch` of the last whole answer."""
         self._seen: Postmaster | None = None
         """The last postmaster that was found."""
         self._awaited = "", Instant(0)
@@ -98,6 +100,25 @@ class Probe:
             return self._up(postmaster, deadline)
         except ServerError as error:
             return ServerState(Phase.UNREADABLE, problem=str(error))
+
+    def with_replication(self, instance: Instance, last: ServerState, deadline: Instant) -> ServerState | None:
+        """Returns the last state of a primary with its present positions and walsenders. Raises ServerError.
+
+        Returns None if more than that may have changed, so that the whole state must be read.
+        """
+        session = self.session
+        if session is None or last.postmaster is None or last.phase is not Phase.PRIMARY or last.problem:
+            return None
+        row = queries.read_replication(session, deadline)
+        if queries.epoch(row) != self._epoch or not postmasters.serves(instance.pid_file, last.postmaster):
+            return None
+        return replace(
+            last,
+            lsn=queries.position(row["lsn"]),
+            senders=queries.senders(row["senders"]),
+            commits_wait=row["commits_wait"],
+            checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
+        )
 
     def without_data(self, instance: Instance) -> Postmaster | None:
         """The postmaster, if it still runs after its data directory was removed, moved, replaced or damaged. It may still
@@ -180,6 +201,7 @@ class Probe:
                 subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
                 state = replace(self._state(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
                 self._last = holdups.with_replay(state, row, conn, deadline)
+                self._epoch = queries.epoch(row)
                 return self._last
             except (NoAnswer, SessionRefused) as error:
                 failure = error

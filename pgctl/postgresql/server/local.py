@@ -134,6 +134,16 @@ class Server:
         self._callbacks.reap(self._configuration.options())
         return self._state.read(self.configured(), budget)
 
+    def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
+        """As `probe`, but while nothing else happens to a primary, it only renews the positions and walsenders in `last`.
+
+        Raises ServerError if that query fails.
+        """
+        instance = self.configured()
+        deadline = instance.after(budget)
+        renewed = self._state.probe.with_replication(instance, last, deadline)
+        return renewed or self.probe(Seconds(deadline - instance.clock.now()))
+
     def postmaster_fd(self) -> int | None:
         """A descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
 

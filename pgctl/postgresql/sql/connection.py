@@ -70,6 +70,7 @@ _CONNECTING = "connect to the server"
 
 DUPLICATE = "42710"
 """The SQLSTATE duplicate_object."""
+_PREPARED_ALREADY = "42P05"
 _QUIET = (
     "SET synchronous_commit = 'local'",
     "SET log_statement = 'none'",
@@ -286,6 +287,7 @@ class Connection:
         self._cursor: Any = None
         """psycopg2 holds it by a weak reference."""
         self._raw: Any = None
+        self._prepared: set[str] = set()
         self.cancelled: run.Cancelled | None = None
         """If set, a statement that waits ends with NoAnswer once this holds."""
         resolved = resolver.for_libpq(keywords.get("host", ""), min(_CONNECT, deadline - clock.now()))
@@ -398,6 +400,14 @@ class Connection:
         if not rows:
             raise ServerError("a query returned no row")
         return rows[0]
+
+    def prepared_row(self, name: str, sql: str, deadline: Instant) -> Row:
+        """As `row`, for a statement that recurs in this session. The server plans it only once, and keeps it as `name`."""
+        if name not in self._prepared:
+            with accepting(_PREPARED_ALREADY):  # a timeout may have hit the last attempt after its work was done
+                self.rows(f"PREPARE {name} AS {sql}", None, deadline)
+            self._prepared.add(name)
+        return self.row(f"EXECUTE {name}", None, deadline)
 
     def send_in_stream(self, command: str, message: bytes, deadline: Instant) -> None:
         """Starts streaming replication, sends one message, and closes the connection. The server reads the message first.

@@ -43,32 +43,40 @@ SELECT lower(name), setting, source, CASE WHEN {_PENDING} THEN 'differs' END
 FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
 """The parameters that only a start sets, also those of extensions."""
 
-_LOOK = f"""
-SELECT json_build_object(
-  'detached', r.recovery AND current_setting('primary_conninfo') = ''
-              AND NOT EXISTS (SELECT FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL),
-  {_POSITIONS},
+_REPLICATION = """
+  'reloaded', pg_conf_load_time()::text,
+  'checkpoint_timeline', c.timeline_id,
   'commit_levels', (SELECT json_agg(json_build_array(
                              concat_ws(' in ', 'the role ' || pg_get_userbyid(nullif(setrole, 0)),
                                        (SELECT 'the database ' || datname FROM pg_database WHERE oid = setdatabase)),
                              split_part(item, '=', 2)) ORDER BY setdatabase, setrole)
                     FROM pg_db_role_setting, unnest(setconfig) item
                     WHERE split_part(item, '=', 1) = 'synchronous_commit'),
-  'may_subscribe', NOT r.recovery AND EXISTS (SELECT FROM pg_replication_origin),
-  'version', current_setting('server_version_num'),
-  'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
-  'checkpoint_timeline', c.timeline_id,
-  'redo', c.redo_lsn,
-  'control_timeline', (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
-  'wal_file', CASE WHEN r.recovery THEN NULL ELSE pg_walfile_name(pg_current_wal_flush_lsn()) END,
   'senders', (SELECT json_agg(json_build_array(coalesce(usename, ''), coalesce(application_name, ''), client_addr,
                               coalesce(state, ''), coalesce(sync_state, ''), coalesce(sync_priority, 0),
                               write_lsn, flush_lsn, replay_lsn) ORDER BY application_name, pid)
               FROM pg_stat_replication),
   'checkpointer', (SELECT coalesce(wait_event, 'busy') FROM pg_stat_activity WHERE backend_type = 'checkpointer'),
+  'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')"""
+_FROM_CONTROL = "FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c"
+
+_LOOK_AT_REPLICATION = f"SELECT json_build_object({_POSITIONS}, {_REPLICATION}) {_FROM_CONTROL}"
+"""The part of `_LOOK` that a synchronous leader needs every second."""
+
+_LOOK = f"""
+SELECT json_build_object(
+  'detached', r.recovery AND current_setting('primary_conninfo') = ''
+              AND NOT EXISTS (SELECT FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL),
+  {_POSITIONS},
+  {_REPLICATION},
+  'may_subscribe', NOT r.recovery AND EXISTS (SELECT FROM pg_replication_origin),
+  'version', current_setting('server_version_num'),
+  'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
+  'redo', c.redo_lsn,
+  'control_timeline', (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
+  'wal_file', CASE WHEN r.recovery THEN NULL ELSE pg_walfile_name(pg_current_wal_flush_lsn()) END,
   'replay_wait', (SELECT json_build_array(wait_event_type, wait_event) FROM pg_stat_activity
                   WHERE r.recovery AND backend_type = 'startup'),
-  'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
   'apply_delay', extract(epoch FROM current_setting('recovery_min_apply_delay')::interval),
   'waits_for_disk', EXISTS (SELECT FROM pg_stat_get_activity(NULL)
                             WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')),
@@ -93,7 +101,7 @@ SELECT json_build_object(
                        setting) ORDER BY name)
               FROM pg_settings s WHERE {_PENDING})
 )
-FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c
+{_FROM_CONTROL}
 """
 """Everything that `probe` needs, in one round trip. `pg_stat_get_wal_receiver` has a row even without a receiver.
 `detached` is read before the positions, so that they are final if it holds.
@@ -145,8 +153,19 @@ def positions(state: Mapping[str, Any]) -> Positions:
 
 def read_state(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
     """The server's state, by the names in `_LOOK`. Raises ServerError."""
-    state: Mapping[str, Any] = conn.row(_LOOK, None, deadline)[0]
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _LOOK, deadline)[0]
     return state
+
+
+def read_replication(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
+    """The server's positions and walsenders, by the names in `_LOOK_AT_REPLICATION`. Raises ServerError."""
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_replication", _LOOK_AT_REPLICATION, deadline)[0]
+    return state
+
+
+def epoch(state: Mapping[str, Any]) -> object:
+    """Returns a value that changes with the server's start, role, timeline and settings, from either of these results."""
+    return tuple(state[name] for name in ("started", "recovery", "checkpoint_timeline", "reloaded", "commit_levels"))
 
 
 def position(text: str | None) -> Lsn | None:

@@ -258,6 +258,9 @@ class FakeServer(Server):
     def is_running(self) -> bool:
         return self.probe(Seconds(1.0)).running
 
+    def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
+        return self.probe(budget)
+
     def probe(self, budget: Seconds) -> ServerState:
         if self.bug is not None:
             raise self.bug
