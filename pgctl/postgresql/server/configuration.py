@@ -41,6 +41,8 @@ class Configuration:
         self.last_written: ServerConfig | None = None
         self._merged: tuple[object, object, Options] = (None, None, Options())
         """The local and the cluster's section that were merged last, and the result. All periodic work asks for it."""
+        self._overrides: tuple[object, object, tuple[str, ...]] = (None, None, ())
+        """The same for `overrides`."""
         self._last_instance = instance, instance
         """A bare instance, and the one with options that was made of it last. That one has worked out its paths."""
         self._accepted = (Options(), Options())
@@ -95,7 +97,13 @@ class Configuration:
     @property
     def overrides(self) -> tuple[str, ...]:
         """The cluster-wide keys for which the local section has another value."""
-        return pg_options.overrides(self.bare.section.local, self.dynamic)
+        local = self.bare.section.local
+        dynamic = self.dynamic
+        last_local, last_dynamic, overrides = self._overrides
+        if local is not last_local or dynamic is not last_dynamic:
+            overrides = pg_options.overrides(local, dynamic)
+            self._overrides = local, dynamic, overrides
+        return overrides
 
     def rejected_of(self, document: Mapping[str, object], *, with_own: bool = False) -> tuple[RejectedParameter, ...]:
         """The parameters of a cluster-wide `postgresql` section that the server would reject.

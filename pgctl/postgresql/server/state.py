@@ -8,12 +8,13 @@ from pathlib import Path
 
 from pgctl.model.server import LastBackup, Phase, Postmaster, ServerState
 from pgctl.postgresql import files, listening
-from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
+from pgctl.postgresql.config import last_run
+from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import outside, replaced_data, restored_by_hand, set_aside
-from pgctl.postgresql.operations.kept_data import KeptDataReader
+from pgctl.postgresql.operations import restored_by_hand
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
+from pgctl.postgresql.server.notes import NotesReader
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.wal import archive_backlog, resets, timeline_history
 from pgctl.primitives.errors import ServerError
@@ -33,7 +34,7 @@ class StateReader:
     def __init__(self, configuration: Configuration, completions: tuple[Completion, ...]) -> None:
         self._completions = completions
         self._configuration = configuration
-        self._kept_data = KeptDataReader()
+        self._notes = NotesReader()
         self.probe = Probe()
         self.problem = ""
         """Why the last operation on a server that is down failed."""
@@ -56,7 +57,6 @@ class StateReader:
         if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
             return found
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
-            outside.note(data_dir)
             self._record_parameters(instance, found, deadline)
             if found.postmaster != self._checked_for_reset:
                 resets.note(instance)
@@ -67,10 +67,11 @@ class StateReader:
         self._archive_failing_since = failing
         timeline = found.control.last_timeline if found.control else found.timeline or 0
         usable = found.phase not in (Phase.EMPTY, Phase.UNREADABLE)
+        notes = self._notes.read(instance, found)
         state = replace(
             found,
             port=listening.read(instance).port if found.running else None,
-            can_rewind=found.can_rewind and not set_aside.mark(data_dir).exists(),
+            can_rewind=found.can_rewind and not notes.is_marked_to_set_aside,
             rejected_parameters=own.rejected,
             start_error=own.start_error if found.running else "",
             overrides=own.overrides,
@@ -78,21 +79,21 @@ class StateReader:
             unfinished=usable and files.unfinished(data_dir).exists(),
             replace_diverged=instance.options.replace_diverged or not usable,
             replace_unrewound=instance.options.replace_unrewound or not usable,
-            kept_settings=settings_copy.read(data_dir),
-            kept_settings_at=settings_copy.written_at(data_dir),
-            last_promotion=dcs_copies.read_promotion(data_dir),
-            kept_names=dcs_copies.read_names(data_dir, instance.scope),
-            restored_to=recovery_target.moment(data_dir),
+            kept_settings=notes.settings,
+            kept_settings_at=notes.settings_written_at,
+            last_promotion=notes.last_promotion,
+            kept_names=notes.names,
+            restored_to=notes.restored_to,
             to_recover=restored_by_hand.goal(instance),
             history=timeline_history.of(instance, timeline),
-            kept_data=self._kept_data.read(instance),
-            replaced_data=replaced_data.read(data_dir),
+            kept_data=notes.kept_data,
+            replaced_data=notes.replaced_data,
             last_backup=self.last_backup,
             archive_failing_since=failing,
             disk=files.disk_room(data_dir),
             problem=found.problem or (self.problem if found.phase is Phase.DOWN else ""),
         )
-        state = _with_failed_start(instance, state) if usable else state
+        state = _with_failed_start(instance, state, notes.last_run) if usable else state
         for complete in self._completions:
             state = complete(state, data_dir)
         return state
@@ -111,8 +112,7 @@ class StateReader:
         self._recorded = found.postmaster
 
 
-def _with_failed_start(instance: Instance, state: ServerState) -> ServerState:
-    last = last_run.read(instance)
+def _with_failed_start(instance: Instance, state: ServerState, last: LastRun) -> ServerState:
     if not last.failed:
         return state
     now = last_run.configured(instance)
