@@ -92,6 +92,7 @@ postgresql:
   # pgpass:  # the password file that the agent writes for PostgreSQL's binaries
   # krbsrvname:  # the Kerberos service name
   # use_unix_socket:  # connect to the local server through its Unix socket
+  # use_unix_socket_probe:  # let the probe log in through the Unix socket, while that works
   # use_unix_socket_repl:  # open local replication connections through the Unix socket
   # custom_conf:  # a file that postgresql.conf includes instead of postgresql.base.conf
   # parameters:  # parameters of PostgreSQL

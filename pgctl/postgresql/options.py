@@ -36,6 +36,7 @@ class Options:
     config_base_name: str = "postgresql"
     krbsrvname: str = ""
     use_unix_socket: bool = False
+    use_unix_socket_probe: bool = False
     use_unix_socket_repl: bool = False
     pg_ctl_timeout: Seconds = _DEFAULT_TIMEOUT
     use_pg_rewind: bool = False

@@ -87,6 +87,7 @@ bootstrap:  # what the cluster began with. Its settings today: pgctl show-config
   dcs:
 {first}    postgresql:
       use_pg_rewind: true
+      use_unix_socket_probe: true
       parameters:
         ssl: on
         ssl_cert_file: {layout.certificate}

@@ -65,6 +65,34 @@ def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> Non
     finds(Cause.SESSIONS, '"missing"')
 
 
+def test_the_probe_uses_the_socket_only_while_it_is_admitted_there(alpha: Member, monkeypatch) -> None:
+    hosts = []
+    connect = connection.Connection
+
+    def noting(keywords, *more):
+        hosts.append("socket" if keywords["host"].startswith("/") else "TCP")
+        return connect(keywords, *more)
+
+    def log_in(last: LoginProbe = LoginProbe()) -> LoginProbe:
+        hosts.clear()
+        return serving.log_in(alpha.server.configured(), postmaster, CLOCK.now(), last)
+
+    def configure(**changes: object) -> None:
+        alpha.server.write_conf(alpha.primary_conf(postgresql=SECTION | changes), reload=True)
+
+    postmaster = alpha.look().postmaster
+    monkeypatch.setattr(connection, "Connection", noting)
+    log_in()
+    assert hosts == ["TCP"]
+    configure(use_unix_socket_probe=True)
+    wait_for(lambda: log_in() == LoginProbe() and hosts == ["socket"], what="a login through the socket")
+
+    configure(use_unix_socket_probe=True, pg_hba=DYNAMIC["pg_hba"][1:])
+    refused = LoginProbe(avoids_socket=True)
+    wait_for(lambda: log_in() == refused, what="a login through TCP instead")
+    assert log_in(refused).avoids_socket and hosts == ["TCP"]
+
+
 def test_the_agent_stays_out_of_pg_stat_statements_and_so_never_waits_for_its_lock(tmp_path: Path, pg_bindir: Path) -> None:
     section = {**SECTION, "parameters": {**PARAMETERS, "shared_preload_libraries": "pg_stat_statements"}}
     with member(tmp_path, "alpha", pg_bindir) as alpha:

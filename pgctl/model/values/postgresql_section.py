@@ -51,6 +51,7 @@ TABLE: tuple[PostgresqlKey, ...] = (
     PostgresqlKey("pgpass", "L", "text", "the password file that the agent writes for the PostgreSQL binaries"),
     PostgresqlKey("krbsrvname", "B", "text", "the Kerberos service name"),
     PostgresqlKey("use_unix_socket", "B", "boolean", "connect to the local server through its Unix socket"),
+    PostgresqlKey("use_unix_socket_probe", "B", "boolean", "let the probe log in through the Unix socket, while that works"),
     PostgresqlKey("use_unix_socket_repl", "B", "boolean", "open local replication connections through the Unix socket"),
     PostgresqlKey("custom_conf", "B", "text", "a file that postgresql.conf includes instead of postgresql.base.conf"),
     PostgresqlKey("parameters", "B", "mapping", "parameters of PostgreSQL"),

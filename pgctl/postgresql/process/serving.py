@@ -25,6 +25,9 @@ LOGIN_WITHIN = 6.0
 ELSEWHERE = "template1"
 """The database that shows whether an error is that of the agent's database alone."""
 
+_THROUGH_SOCKET_WITHIN = 1.0
+_NOT_ADMITTED = "28"
+"""The class of SQLSTATEs for a failed authentication."""
 _BLOCK = bytes(4096)
 _BROKEN_DISK = (errno.EIO, errno.EROFS)
 _OVERLOADED = ("53", "55P03", "57014")
@@ -48,6 +51,8 @@ class LoginProbe(NamedTuple):
     """The postmaster has started the session, which did not get ready in time."""
     locked: bool = False
     """New sessions wait for a lock on a system catalog."""
+    avoids_socket: bool = False
+    """The server does not admit the agent through the Unix socket. Further attempts would only fill the server's log."""
 
 
 def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: LoginProbe) -> LoginProbe:
@@ -55,6 +60,23 @@ def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Log
     if last.locked and _logins_wait_for_lock(postmaster):
         return last  # another one would only take up a connection until the lock is released
     deadline = instance.after(LOGIN_WITHIN)
+    avoids_socket = last.avoids_socket
+    if not avoids_socket and (directory := _socket_directory(instance)):
+        try:
+            connection.local(instance, "probe", instance.after(_THROUGH_SOCKET_WITHIN), host=directory).close()
+            return LoginProbe()
+        except ServerError as error:  # the usual login shows whether that means anything
+            avoids_socket = isinstance(error, SessionRefused) and error.sqlstate.startswith(_NOT_ADMITTED)
+    return _log_in_as_usual(instance, postmaster, since, deadline)._replace(avoids_socket=avoids_socket)
+
+
+def _socket_directory(instance: Instance) -> str:
+    """Returns where a login needs neither TLS nor a password's hash; empty unless the probe is to try that first."""
+    is_wanted = instance.options.use_unix_socket_probe and not instance.options.use_unix_socket
+    return connection.local_host(instance, socket=True) if is_wanted else ""
+
+
+def _log_in_as_usual(instance: Instance, postmaster: Postmaster, since: Instant, deadline: Instant) -> LoginProbe:
     try:
         own = _session(instance, deadline)
         return own if own.cause is None else _session(instance, deadline, ELSEWHERE)
