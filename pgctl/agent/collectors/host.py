@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from pgctl.agent.collectors.collector import Collector, Trigger
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import updates
 from pgctl.ha.types.view import View
@@ -12,9 +12,13 @@ from pgctl.primitives.errors import ServerError
 
 
 class Updates(Collector):
-    """Observes what a package update has replaced."""
+    """Observes what a package update has replaced. A request for the member's details runs it too."""
 
     name = "updates"
+    every = 30.0
+
+    def condition(self, view: View) -> object:
+        return (view.server.postmaster,)
 
     def collect(self, view: View, _trigger: Trigger) -> None:
         postmaster = view.server.postmaster
@@ -29,6 +33,7 @@ class ConfigurationFiles(Collector):
     """Observes changes by hand, which may be overwritten soon, and whether the server could start again."""
 
     name = "next start"
+    every = 10.0
     needs_server = True
 
     def __init__(self, services: SharedServices) -> None:
@@ -38,11 +43,11 @@ class ConfigurationFiles(Collector):
         self.are_in_doubt = False
         """The next run has the files tried even if none has changed."""
 
-    def collect(self, view: View, _trigger: Trigger) -> None:
+    def collect(self, view: View, _trigger: Trigger) -> float | None:
         server = self._services.server
         conf = view.memory.conf
         if conf is None:
-            return
+            return SOON
         stamp = edits.stamp()
         with suppress(ServerError):
             if stamp != self._stamp:
@@ -50,8 +55,9 @@ class ConfigurationFiles(Collector):
                 self._stamp = None if self._observed.edits else stamp  # an edit may also end by new settings
             self._publish(view, self._observed)
         if self._observed.edits:  # a start would first overwrite those files
-            return
+            return SOON
         force = self.are_in_doubt
         self.are_in_doubt = False
         if server.watch_files(conf, force=force):
             self._services.wakeup.set()
+        return SOON if view.server.start_error else None

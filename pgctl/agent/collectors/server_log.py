@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.agent.collectors.collector import Collector, Trigger
+from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.services import SharedServices
@@ -12,7 +12,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.error_messages import ErrorMessage, Subject
 from pgctl.model.member_report import MemberReport
 from pgctl.model.observations import Page
-from pgctl.model.server import Phase
+from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints
 from pgctl.postgresql.messages.complaints import Tally
@@ -31,6 +31,8 @@ class ServerLog(Collector):
     """Reads and truncates the log, and has other collectors verify what it says about pages and subscriptions."""
 
     name = "server log"
+    every = 10.0
+    delay = 1.0
 
     def __init__(self, services: SharedServices, databases: Databases, subscriptions: Subscriptions) -> None:
         super().__init__(services)
@@ -38,11 +40,26 @@ class ServerLog(Collector):
         self._subscriptions = subscriptions
         self._watch = LogWatch(services.server, subscriptions.watch.note_logged)
 
-    def collect(self, view: View, _trigger: Trigger) -> None:
-        self._publish(view, MemberReport(errors=self._watch.poll(view)))
+    def condition(self, view: View) -> object:
+        return view.server.postmaster, _troubles(view.server)
+
+    def collect(self, view: View, _trigger: Trigger) -> float | None:
+        """While something is wrong, it reads the log more often."""
+        errors = self._watch.poll(view)
+        self._publish(view, MemberReport(errors=errors))
         self._databases.suspect(self._watch.take_suspect_pages())
         if self._subscriptions.watch.is_due(self._services.clock.now()):
             self._subscriptions.bring_forward()
+        is_troubled = errors or any(_troubles(view.server).values()) or self._subscriptions.watch.is_suspicious
+        return SOON if is_troubled else None
+
+
+def _troubles(server: ServerState) -> dict[Subject, bool]:
+    """Returns for each subject whether the server has a trouble that its log may explain."""
+    return {
+        Subject.SERVER: server.phase is not Phase.PRIMARY and server.replication_state != "streaming",
+        Subject.ARCHIVE: bool(server.archive_failure),
+    }
 
 
 class LogWatch:
@@ -66,10 +83,7 @@ class LogWatch:
         instance = self._server.configured()
         server = view.server
         now = instance.clock.wall()
-        troubles = {
-            Subject.SERVER: server.phase is not Phase.PRIMARY and server.replication_state != "streaming",
-            Subject.ARCHIVE: bool(server.archive_failure),
-        }
+        troubles = _troubles(server)
         if view.running is not None and view.running.owns is Owns.DATA:  # a clone or a rewind brings another server's log
             self._has_own_log = False
             self._tally = Tally()

@@ -30,36 +30,36 @@ class SubscriptionWatch:
         self._failures = failures
         self._workers: Mapping[str, Worker] = {}
         self._sampled_at = -math.inf
-        self._is_suspicious = False
+        self.is_suspicious = False
         self._logged = ""
 
     def note_logged(self, error: str) -> None:
         """Takes the error with which some worker has just exited."""
         self._logged = error
-        self._is_suspicious = True
+        self.is_suspicious = True
 
     def is_due(self, now: float) -> bool:
         """Returns whether a sample is needed before the next visit to the databases."""
-        return self._is_suspicious and now - self._sampled_at >= _APART
+        return self.is_suspicious and now - self._sampled_at >= _APART
 
     def compare(self, workers: Mapping[str, Worker], now: float) -> None:
         """Compares a sample with the last one. A failure ends when a worker has lasted, and has ended its transaction."""
         if workers and now - self._sampled_at < _APART:
             return
-        self._is_suspicious = False
+        self.is_suspicious = False
         for name in self._workers.keys() - workers.keys():
             self._failures.clear(Subject.SUBSCRIPTION, name)
         for name, worker in workers.items():
             last = self._workers.get(name, worker)
             if worker.pid is None or worker.pid != last.pid or worker.errors > last.errors:
-                self._is_suspicious = True
+                self.is_suspicious = True
                 error = self._error(worker)
                 self._failures.note(Subject.SUBSCRIPTION, name, error, tolerated=_APART, stands_for=_STANDS_FOR)
             elif worker.transaction is None or worker.transaction != last.transaction:
                 self._failures.clear(Subject.SUBSCRIPTION, name)
         self._workers = workers
         self._sampled_at = now
-        if not self._is_suspicious:
+        if not self.is_suspicious:
             self._logged = ""
 
     def _error(self, worker: Worker) -> ServerError:

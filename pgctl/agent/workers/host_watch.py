@@ -32,6 +32,8 @@ _ANSWER_WITHIN = 0.9
 """Seconds for which a probe stays open. The kernel would repeat it after one."""
 _RESOLVE_EVERY = 30.0
 _ANSWERS = (0, errno.ECONNREFUSED, errno.ECONNRESET)
+_NONBLOCKING_STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 @dataclass
@@ -190,8 +192,7 @@ def _addresses(places: tuple[Place, ...]) -> list[Place]:
 
 def _half_open(address: Place) -> socket.socket:
     """A socket that holds back the last step of its handshake, and is reset when it is closed. Source: tcp(7), socket(7)."""
-    probe = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, socket.SOCK_STREAM)
-    probe.setblocking(False)
+    probe = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, _NONBLOCKING_STREAM)
     probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-    probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
     return probe

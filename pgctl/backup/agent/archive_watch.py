@@ -32,8 +32,8 @@ class Watch:
         self._history_due = 0.0
         self._history_archived = (0, "")
 
-    def primary(self, instance: Instance) -> None:
-        """Raises ServerError."""
+    def primary(self, instance: Instance) -> bool:
+        """Archives what the promotion has left to do, and returns whether there was any. Raises ServerError."""
         backlog = archive_backlog.read(instance.data_dir)
         if backlog.timeline != self._timeline:
             self._timeline, self._failures, self._due = backlog.timeline, 0, 0.0
@@ -47,6 +47,7 @@ class Watch:
         if instance.clock.now() >= self._history_due:
             self._history_due = instance.after(_LONGEST_PAUSE)
             self._history(instance)
+        return bool(backlog.timeline)
 
     def _history(self, instance: Instance) -> None:
         timeline, command = wanted = segments.newest_timeline(instance) or 1, archive_holes.archive_command(instance)
@@ -87,15 +88,15 @@ def task(services: SharedServices) -> Task:
 
 
 def _complete_archive(services: SharedServices, watch: Watch) -> float | None:
-    """A standby with nothing left behind gets no more until its circumstances change. Raises ServerError."""
+    """A server that has nothing left to archive gets no more until its circumstances change. Raises ServerError."""
     view = services.published_state.last_view
     if not services.server.is_running():
         return None
     instance = services.instance()
     if (instance.data_dir / "standby.signal").exists():
         return NEVER if not watch.standby(instance) and view.server.phase is Phase.STANDBY else None
-    if services.lease.read().held:
-        watch.primary(instance)
+    if services.lease.read().held and not watch.primary(instance):
+        return _LONGEST_PAUSE
     return None
 
 

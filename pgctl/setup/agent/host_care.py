@@ -11,20 +11,21 @@ from pgctl.dcs import keys
 from pgctl.ha.types.view import View
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Backoff, Seconds
 from pgctl.setup import admission, etcd_leader, renewal, repair
 from pgctl.setup.agent import proxies
 from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.proxy import standing
 
 log = logging.getLogger(__name__)
 
 _EVERY = 30.0
 """Seconds between two checks of this host."""
-_CERTIFICATE_EVERY = 5.0
-"""Seconds for which a host stays shut out after its clock was far ahead."""
+_REPAIR_EVERY = 120.0
 _TROUBLE_EVERY = 5.0
 """Seconds for which a member of etcd that is back, or has joined, still counts as missing: too few for an alert."""
 _PROXIES_EVERY = 5.0
+_UNTIL_RENEWED = Backoff(5.0, 5.0)
 _OF_ETCD = ("store", "store-alarm", "vote")
 _VOTES_WITHIN = Seconds(2.0)
 _VOTES_GOOD_FOR = 1.0
@@ -38,9 +39,9 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     for work in (care.repair, care.renew):  # at once, because the first cycle may write the server's files
         with suppress(PgctlError):  # its task reports that
             work()
-    yield Task("host files", care.repair, _EVERY, delay=_EVERY)
+    yield Task("host files", care.repair, _REPAIR_EVERY, delay=_EVERY)
     yield Task("memory", memory.release_unused, _EVERY, delay=_EVERY)
-    yield Task("certificate", care.renew, _CERTIFICATE_EVERY, covered_by=("certificate",))
+    yield Task("certificate", care.renew, _EVERY, _setting_of_clock, backoff=_UNTIL_RENEWED, covered_by=("certificate",))
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.has_own_etcd = True
@@ -58,6 +59,11 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 
 def _is_leader(view: View) -> bool:
     return view.cluster is not None and view.cluster.leader_name == view.me
+
+
+def _setting_of_clock(view: View) -> object:
+    """Returns a value that changes when the clock is set. A certificate from a clock far ahead would shut the host out."""
+    return ((view.wall - view.now) // 60,)
 
 
 def _version_of_settings(view: View) -> object:
@@ -111,10 +117,13 @@ class HostCare:
                 message, detail=str(error), hint="Correct that before you purge a package of PostgreSQL."
             ) from error
 
-    def wake_proxies(self) -> None:
+    def wake_proxies(self) -> float | None:
+        """Without proxies nobody reads the heartbeat, and a change of the settings runs this at once."""
         view = self._state.last_view
         proxies.write_heartbeat(view)
         proxies.wake_follower(view.cluster, admission.layout_of(self._own()))
+        is_without_proxies = view.cluster is not None and view.cluster.settings.proxy is None
+        return _EVERY if is_without_proxies and not standing.has_follower() else None
 
     def place_etcd_leader(self) -> None:
         view = self._state.last_view

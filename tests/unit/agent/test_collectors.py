@@ -7,6 +7,7 @@ import pytest
 from pgctl.agent.collectors import table
 from pgctl.agent.collectors.collector import Collector
 from pgctl.agent.collectors.other_agents import OtherAgents
+from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.agent.shared.observations import Part
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
@@ -125,6 +126,25 @@ def test_an_observation_ends_with_its_age_and_with_its_server(later, change, tab
     Tables(services).run_for_request()
     published.set_view(replace(view, now=view.now + later, server=replace(view.server, **change)))
     assert published.read().observations.unlogged_tables == tables
+
+
+def test_the_log_is_read_rarely_until_the_server_has_a_trouble(monkeypatch):
+    services = Standby().services
+    polls = []
+    monkeypatch.setattr(LogWatch, "poll", lambda _, view: polls.append(view) or ())
+    tasks = SteppedTasks(services.clock)
+    tasks.start(task for task in table.tasks(services) if task.name == "server log")
+
+    def count_polls(replication_state, seconds):
+        polls.clear()
+        server = ServerState(Phase.STANDBY, replication_state=replication_state)
+        view = replace(services.published_state.last_view, server=server)
+        services.published_state.set_view(view)
+        tasks.see(view, seconds)
+        return len(polls)
+
+    assert count_polls("streaming", 22) == 3
+    assert count_polls(None, 8) == 3
 
 
 def test_an_agent_is_unreached_from_its_second_failure_until_it_answers():

@@ -6,8 +6,9 @@ import pytest
 
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.setup import admission, etcd_members, host
+from pgctl.setup.agent import host_care
 from pgctl.setup.agent.host_care import HostCare
-from tests.unit.agent.fakes import shared_services
+from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
 from tests.unit.setup.first_host import FirstHost
 
 A, B, C = (EtcdStatus(name, f"https://{name}:2379") for name in "abc")
@@ -35,3 +36,18 @@ def test_one_reload_follows_the_renewal_of_the_certificate(tmp_path):
     care.renew()
     care.renew()
     assert reloaded == [host.text_of(first.layout.certificate)] != [old]
+
+
+def test_the_certificate_is_checked_as_soon_as_the_clock_is_set(tmp_path, monkeypatch):
+    checks = []
+    monkeypatch.setattr(HostCare, "repair", lambda _: None)
+    monkeypatch.setattr(HostCare, "renew", lambda care: checks.append(care))
+    first = FirstHost(tmp_path)
+    services = shared_services(own=SimpleNamespace(read=lambda: first.own), published_state=SimpleNamespace())
+    tasks = SteppedTasks(FakeClock())
+    tasks.start(task for task in host_care.tasks(services) if task.name == "certificate")
+    checks.clear()
+    tasks.see(SimpleNamespace(now=10, wall=86400 + 40), 10)
+    assert len(checks) == 1
+    tasks.see(SimpleNamespace(now=20, wall=50), 1)
+    assert len(checks) == 2
