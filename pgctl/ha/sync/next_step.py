@@ -190,17 +190,23 @@ def names_of_standby(view: View) -> str | None:
 def names_at_start(view: View) -> str | None:
     """Returns the names for a server that is about to accept writes, which must enforce what `/sync` says.
 
-    A running primary keeps its names. Without the DCS the server gets those that it last ran with. If these are not known
-    either, commits wait.
+    A running primary keeps its names, or gets those that it is about to reload: `/sync` may list them before it stops.
+    Without the DCS the server gets those that it last ran with. If these are not known either, commits wait.
     """
     if not view.settings.synchronous:
         return None
     if was_read(view):
-        return running_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.cluster.sync)
+        return _written_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.cluster.sync)
     last_in_effect = view.recall(NamesInEffect).names
     if last_in_effect is not None:
         return last_in_effect
     return sync_names_text(view, sync_candidates.never_empty(RequiredStandbys()))
+
+
+def _written_names(view: ReadView) -> str:
+    """Returns the names in the primary's configuration file."""
+    written = view.memory.conf
+    return running_names(view) if written is None or written.standby or written.sync_names is None else written.sync_names
 
 
 def _describe(view: ReadView, current: CurrentSync) -> tuple[str, bool]:

@@ -13,6 +13,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Revision
 from pgctl.model.server import Phase, ServerState
+from pgctl.model.server_config import ServerConfig
 from tests.scenarios import reader
 from tests.unit.ha.sync_views import READ, SEEN, seen
 
@@ -99,3 +100,11 @@ def test_without_the_dcs_a_primary_starts_with_the_names_that_it_ran_with() -> N
     _, memory = run(view, view.memory.put(NamesInEffect('"former"')), lambda _: APPLIED)
     crashed = replace(view, cluster=None, server=ServerState(Phase.DOWN), memory=memory._replace(conf=None))
     assert next_step.names_at_start(replace(crashed, memory=update_memory.update(crashed))) == '"b"'
+
+
+def test_a_primary_restarts_with_the_names_that_it_has_yet_to_reload() -> None:
+    """While the restart is prepared, the server reloads them, and a cycle lists that standby in `/sync`."""
+    view = seen(READ)
+    reloading = replace(view, server=replace(view.server, sync_names=""))
+    written = ServerConfig(standby=False, sync_names='"b"')
+    assert next_step.names_at_start(replace(reloading, memory=view.memory._replace(conf=written))) == '"b"'
