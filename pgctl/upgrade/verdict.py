@@ -17,11 +17,12 @@ def _agents(reading: Reading) -> Iterator[Finding]:
         if (release := outdated.agent(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
-        upgrade = reading.command("upgrade")
+        restart = reading.update_of_agents()
+        remedy = reading.command("upgrade") if reading.can_upgrade else restart
         yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",
-            upgrade if release.installed else f"install this release on every host, and then run `{upgrade}`",
+            remedy if release.installed else f"install this release on every host, and then {restart}",
         )
 
 
@@ -30,7 +31,7 @@ def _servers(reading: Reading) -> Iterator[Finding]:
         yield Finding(
             f"{_still_running('server', names)} binaries that an update has replaced",
             "its program is no longer on the disk",
-            reading.command("upgrade"),
+            reading.update_of_servers(),
         )
 
 

@@ -23,6 +23,8 @@ LOW_SPACE, NO_SPACE = 0.15, 0.05
 """The free fractions of a file system that cause a warning, and an error."""
 SEGMENT, LATE = 16 * 1024**2, 300.0
 """The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
+_INSTALL = "install the newest version on every host, and then"
+_ONE_PROGRAM = "finish the move between Patroni and pgctl-agent on the other hosts, the leader's last"
 
 _HOLDS_REPLAY = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
@@ -236,19 +238,20 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
         meant = plan.apart(answer.name)
         return show_version(answer.version) if answer.version and not meant else ""
 
-    return _apart(reading, "servers", version)
+    return _apart(reading, "servers", version, f"{_INSTALL} run `{reading.update_of_servers()}`")
 
 
 def agent_versions(reading: Reading) -> Iterator[Finding]:
-    return _apart(reading, "agents", lambda answer: answer.software)
+    is_mixed = len({answer.patroni for answer in reading.answers if answer.software}) > 1
+    remedy = _ONE_PROGRAM if is_mixed else f"{_INSTALL} {reading.update_of_agents()}"
+    return _apart(reading, "agents", lambda answer: answer.software, remedy)
 
 
-def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str]) -> Iterator[Finding]:
+def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str], remedy: str) -> Iterator[Finding]:
     found: dict[str, list[str]] = {}
     for answer in reading.answers:
         if text := version_of(answer):
             found.setdefault(text, []).append(answer.name)
     if len(found) > 1:
         evidence = "; ".join(f"{text} on {', '.join(names)}" for text, names in sorted(found.items()))
-        remedy = f"install the newest version on every host, and then run `{reading.command('upgrade')}`"
         yield Finding(f"the {what} have different versions", evidence, remedy)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
 from pgctl.config.units import Unit
-from pgctl.model import agent_advice, election, events, failover_outcome
+from pgctl.model import agent_advice, election, events, failover_outcome, membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Blocker, Reason
@@ -230,6 +230,25 @@ class Reading:
     def explanation(self, name: str = "") -> str:
         """Returns the command that says why that member does what it does, or without a name why all do."""
         return agent_advice.patroni_log(self.known, name, self.answers) or self.command("explain", name or "-v")
+
+    @property
+    def can_upgrade(self) -> bool:
+        """Whether `pgctl upgrade` works here. It needs pgctl's agent on every member, and a standby that may take over."""
+        cluster = self.known
+        if cluster is None or any(answer.patroni for answer in self.answers):
+            return False
+        standbys = (each for each in membership.with_silent(cluster) if each.name != self.last_leader)
+        return any(each.drained or not each.tags.nofailover for each in standbys)
+
+    def update_of_servers(self) -> str:
+        """Returns the command after which every server runs the binaries that are installed on its host."""
+        return self.command("upgrade" if self.can_upgrade else "restart")
+
+    def update_of_agents(self) -> str:
+        """Returns what to do so that every agent runs the release that is installed on its host."""
+        if self.can_upgrade:
+            return f"run `{self.command('upgrade')}`"
+        return "restart the agents on their hosts, one at a time and the leader's last"
 
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""

@@ -59,6 +59,22 @@ def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCl
     assert "the agents of b and c still run pgctl 1.0.0" in prod.run("status").stdout
 
 
+@pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
+def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obstacle: str) -> None:
+    reports(prod, "a", version="1.0.0", installed="1.1.0", new_binaries=True)
+    if obstacle == "Patroni":
+        answers = prod.agent("b").answers
+        status = {name: value for name, value in answers["GET", "/patroni"][1].items() if name != "pgctl"}
+        answers["GET", "/patroni"] = (200, {**status, "patroni": {"version": "4.0.6", "scope": "prod", "name": "b"}})
+    else:
+        for name in "bc":
+            prod.member(name, tags={"nofailover": True})
+    said = " ".join(prod.run("status").stdout.split())
+    assert "an update has replaced: pgctl restart prod" in said
+    assert "is installed: restart the agents on their hosts" in said
+    assert "pgctl upgrade" not in said + prod.run("doctor").stdout
+
+
 @pytest.mark.parametrize("replaced", [True, False])
 def test_a_standby_that_cannot_reconnect_after_an_update_is_restarted_and_not_cloned(prod: FakeCluster, replaced) -> None:
     prod.member("b", replication_state="in archive recovery")
