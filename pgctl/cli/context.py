@@ -24,7 +24,7 @@ from pgctl.dcs.store import Store
 from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
@@ -70,8 +70,8 @@ class CommandContext:
     dsn_names_all: bool = True
     """Whether `dsn -r any` names every server, for libpq to try them in turn."""
 
-    def __init__(self) -> None:
-        self.clock = SystemClock()
+    def __init__(self, clock: Clock | None = None) -> None:
+        self.clock = clock or SystemClock()
         self.options = GlobalOptions()
         self.output_format = Format.PRETTY
         self.sent_requests: list[str] = []
@@ -125,6 +125,9 @@ class CommandContext:
     @cached_property
     def client(self) -> "MemberClient":
         """The client of the members' REST APIs. Raises ConfigError when a certificate cannot be used."""
+        return self._open_client()
+
+    def _open_client(self) -> "MemberClient":
         from pgctl.rest.client import MemberClient  # noqa: PLC0415 - `list` asks the DCS alone
 
         return MemberClient(self.configuration().ctl, clock=self.clock, requester=local_user())

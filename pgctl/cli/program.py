@@ -27,9 +27,9 @@ _WIDEST_HELP, _NARROWEST_HELP = 100, 50
 class _Run:
     """One run of the program. It stands in for the `CommandContext` until a command or an error needs that."""
 
-    def __init__(self, called: str) -> None:
+    def __init__(self, called: str, context: "CommandContext | None") -> None:
         self._called = called
-        self._context: CommandContext | None = None
+        self._context = context
 
     def context(self) -> "CommandContext":
         from pgctl.cli import invocation
@@ -51,8 +51,11 @@ class Program(click.Group):
     """The click group. It turns every error into a line or two on stderr and an exit code."""
 
     def main(self, *args: Any, **extra: Any) -> Any:
-        """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording."""
-        run = _Run(os.path.basename(extra.get("prog_name") or sys.argv[0]))
+        """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording.
+
+        `obj` may be a `CommandContext` for the command to run in, as in the simulator.
+        """
+        run = _Run(os.path.basename(extra.get("prog_name") or sys.argv[0]), extra.pop("obj", None))
         extra["standalone_mode"] = False
         extra["terminal_width"] = max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - 2, _NARROWEST_HELP)
         try:
