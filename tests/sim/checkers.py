@@ -21,6 +21,7 @@ from tests.sim.checks import (
     liveness,
     outages,
     pause,
+    procedures,
     recovery,
     requests,
     restarts,
@@ -40,7 +41,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
     *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
-    *busy.INVARIANTS, *statements.INVARIANTS,
+    *busy.INVARIANTS, *statements.INVARIANTS, *procedures.INVARIANTS,
 )  # fmt: skip
 
 

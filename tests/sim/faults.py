@@ -18,6 +18,7 @@ from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
 from tests.sim.orders import SOON, Operator, Strike
+from tests.sim.procedures import Procedures
 from tests.sim.record import ActBegan, MachineFrozen
 from tests.sim.record_agents import ActWithoutEffect, ForeignData, TimelineTaken
 from tests.sim.remote_model import Remote
@@ -71,6 +72,7 @@ class Injector:
     def __init__(self, world: World, nodes: dict[str, Node], admin: ClusterStore, remote: Remote | None = None) -> None:
         self._world, self._nodes, self._admin, self._remote = world, nodes, admin, remote
         self._operator = Operator(world, nodes, admin)
+        self.procedures = Procedures(world)
         self._spans: dict[tuple[str, str], int] = {}
         self._acts: tuple[Act, ...] = ()
         self._began = 0.0
@@ -98,7 +100,7 @@ class Injector:
         leader, listed = self._leading(), stored.sync(self._world.shared_store).standbys
         standbys = sorted(
             (node for node in self._nodes.values() if node is not leader), key=lambda node: node.name not in listed
-        )
+        ) or [leader]
         roles = {generators.LEADER: leader, generators.SYNCHRONOUS: standbys[0], generators.OTHER: standbys[-1]}
         named = {**self._nodes, **roles}[act.member]
         fit = FIT.get(act.kind)
@@ -113,6 +115,7 @@ class Injector:
         return {
             **(self._remote.strikes(lasts) if self._remote else {}),
             **self._operator.strikes(act, node),
+            **self.procedures.strikes(act, node),
             "kill agent": lambda: self._kill(node, lasts),
             "restart agent": lambda: self._kill(node, min(lasts, 2.0)),
             "reboot": lambda: node.reboot(lasts),

@@ -33,6 +33,8 @@ class Act:
     lasts: float = 0.0
     other: str = ""
     number: float = 0.0
+    pause: float = 0.0
+    """Once earlier work has ended, the operator waits for so many seconds before this act."""
 
     @property
     def order(self) -> bool:
@@ -44,6 +46,7 @@ class Act:
             modes.GO_BACK,
             modes.SCHEDULED_RESTART,
             modes.DRAIN,
+            *modes.OF_OPERATOR,
         )
 
     @property
@@ -53,6 +56,8 @@ class Act:
 
     def __str__(self) -> str:
         extra = {"cut link": f" {self.other}", "cut way": f" {self.other}", "ttl": f" {self.number:g}"}.get(self.kind, "")
+        if self.kind in modes.OF_OPERATOR and self.other:
+            extra = f", {self.other} ({self.number:.2f}s)"
         return f"{self.at:7.2f}  {self.kind} {self.member}{extra}  {self.lasts:.1f}s"
 
 
@@ -99,6 +104,10 @@ class Plan:
     """So often during the acts, and then once at the end, all commands are run from a drawn place and judged."""
     patroni: tuple[tuple[str, str], ...] = ()
     """To the command line, each of these members is Patroni of that version (`patroni_model.VERSIONS`)."""
+    delayed: tuple[str, ...] = ()
+    """These members have a recovery_min_apply_delay."""
+    neighbours: tuple["Plan", ...] = ()
+    """Further clusters in the namespace. Their acts are ignored."""
 
     @property
     def rows(self) -> list[modes.Row]:

@@ -12,6 +12,7 @@ from tests.sim import checkers, shortcuts, spread, stored, substitutes, swarm
 from tests.sim.checkers import Finding
 from tests.sim.checks import liveness
 from tests.sim.faults import Injector
+from tests.sim.fleet_model import Neighbour
 from tests.sim.generators import SPAN, Plan
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation, Node
@@ -27,6 +28,7 @@ BOOTSTRAP = 20.0
 """Seconds for the cluster to be made, at most."""
 BOOTSTRAP_WITH_FAULTS = 100.0
 """With faults in it."""
+APPLY_DELAY = 3600.0
 HEAD_START = 0.2
 """Seconds by which one agent starts before the others, so that it becomes the first leader. With faults they all race."""
 
@@ -63,6 +65,10 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     remote = Remote(world, drawn.members) if drawn.mode is Mode.STANDBY else None
     nodes = _nodes(world, drawn, mutation)
     Watchers(world, nodes)
+    for number, plan in enumerate(drawn.neighbours, 2):
+        neighbour = Neighbour(world, f"{world.scope}{number}")
+        Watchers(neighbour, _nodes(neighbour, plan, mutation))
+        neighbour.replication.begin(world.now)
     if drawn.asks_status or drawn.questions:
         world.questioner = Questioner(world)
     world.replication.begin(world.now)
@@ -75,6 +81,7 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
         world.questioner.plan(drawn.acts, drawn.questions)
     over = min(SPAN + 10.0, max((act.at + act.lasts for act in drawn.acts), default=0.0))
     world.run(world.now + over + drawn.after)
+    injector.procedures.finish()
     injector.heal()
     ttl = admin.read(budget=Seconds(1)).settings.ttl
     settled = _settle(world, admin, 2 * ttl + 45, steady=ttl + 15)
@@ -120,6 +127,8 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         nodes[name] = Node(world, name, bootstrap=document, tags=tags, mutation=mutation)
         nodes[name].watchdog_mode = next((row.watchdog for row in plan.rows if row.watchdog != "off"), "off")
         nodes[name].server.version = max(row.version for row in plan.rows)
+        nodes[name].server.apply_delay = APPLY_DELAY if name in plan.delayed else 0.0
+        nodes[name].server.follows_archive = tags.nostream
         nodes[name].server.can_rewind = plan.rewinds
         nodes[name].server.boasts = 1000 if mutation.reports_ahead else 0
     for name, version in plan.patroni:
@@ -222,7 +231,8 @@ def _end(world: World, admin: ClusterStore, settled: float = 0.0) -> End:
     cluster = admin.read(budget=Seconds(1))
     servers = tuple(
         FinalServer(name, str(server.phase), server.streams, server.writable, tuple(server.wal),
-                 tuple(server.slots.items()), server.timeline, server.identifier, len(server.waiting), server.upstream)
+                 tuple(server.slots.items()), server.timeline, server.identifier, len(server.waiting), server.upstream,
+                 not (server.apply_delay or server.follows_archive))
         for name, server in world.servers.items()
         if name in world.nodes
     )  # fmt: skip

@@ -4,7 +4,7 @@ Each method blocks the agent's thread for as long as the real one might. What a 
 not the agent lives. tests/contract runs the same jobs on this class and on the real one.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -17,9 +17,19 @@ from pgctl.model.drains import Closing, Sessions
 from pgctl.model.events import LostWal
 from pgctl.model.holdups import CHECKPOINT_STEP
 from pgctl.model.hot_pages import Region
+from pgctl.model.member import FailedStart
 from pgctl.model.permission import Permission, Removal
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
-from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.server_config import (
+    ChangeForecast,
+    LogicalPlan,
+    LogicalResult,
+    Replacement,
+    ServerConfig,
+    SlotPlan,
+    StopMode,
+    Upstream,
+)
 from pgctl.model.serving import Cause
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql.failures import Failures
@@ -29,9 +39,11 @@ from pgctl.postgresql.server import transitions
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
 from pgctl.primitives.units import Instant
-from tests.sim import logical_model, workload_model
+from tests.sim import changes_model, logical_model, stored, workload_model
 from tests.sim.postgres_model import RECORD, Server, records, server_name
+from tests.sim.record import StartFailed
 from tests.sim.record_agents import PromotionWaited, RewindLackedWal, Rewound, SlotChanged
+from tests.sim.record_procedures import ChangeTried
 from tests.sim.scheduler import Event, sleep
 
 LOOK = 0.05
@@ -65,6 +77,7 @@ class LocalServer:
         self._answer = ServerState(Phase.DOWN)
         self._exit: Event | None = None
         self._in_cycle = False
+        self._insists = False
 
     def for_job(self, progress: object, cancelled: Callable[[], bool]) -> Self:
         own = copy(self)
@@ -78,8 +91,22 @@ class LocalServer:
     def set_dynamic_section(self, document: object) -> None:
         self._in_cycle = True  # a cycle has read the DCS, and probes the server next
 
-    end_orphans = wait_for_callback = close = insist = failed_start = staticmethod(nothing)
-    check_restart = keep_data = staticmethod(nothing)
+    end_orphans = wait_for_callback = close = keep_data = staticmethod(nothing)
+
+    def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
+        """No dry run shows that a server cannot start with `changes_model.UNUSABLE`."""
+
+    def rejected_parameters(self, section: object, *, with_own: bool = False) -> tuple[()]:
+        return ()
+
+    def forecast_change(self, patch: Mapping[str, Any]) -> ChangeForecast:
+        return ChangeForecast(tuple(name for name in patch.get("parameters") or () if name in changes_model.DEFAULTS))
+
+    def insist(self) -> None:
+        self._insists = True
+
+    def failed_start(self) -> FailedStart | None:
+        return self.node.server.changes.failure()
 
     # --- time and chance ------------------------------------------------------------------------------------------------
 
@@ -348,6 +375,7 @@ class LocalServer:
             self.world.replication.reserve(server, conf.upstream)
         elif not server.apart:
             self._observer.passed_point_of_no_return(promotes=False)
+        self._try_changes(standby=conf.standby)
         self.work(0.0, 0.005)
         self.require(Operation.START)
         self.node.postmaster_began = self.node.clock.now()
@@ -356,6 +384,24 @@ class LocalServer:
         recovers_for = server.recovers_for or server.dirty or self._seldom(0.1, 0.8, 15.0)
         self.world.at(recovers_for, lambda: server.come_up() if server.starts == number else None)
         self.await_start(deadline=deadline)
+
+    def _try_changes(self, *, standby: bool) -> None:
+        """Raises ServerError if the server does not start with its parameters, and its agent knows no fallback."""
+        node, world = self.node, self.world
+        changes = node.server.changes
+        is_leader = stored.holder(world.shared_store) == node.name
+        if self._insists or not changes.has_failed:
+            for change in sorted(changes.at_next_start(standby=standby)):
+                world.tell(f"{node.name}: starts with {change}")
+                world.fleet[0].note(
+                    ChangeTried(world.now, node.name, change, is_leader, self._insists, not changes.is_unusable)
+                )
+            if changes.is_unusable:
+                self.work(0.05, 3.0)
+        if changes.is_unusable and node.patroni:
+            world.note(StartFailed(world.now, "fail jobs", node.name, world.now + 10.0))
+            raise ServerError("the server did not start", detail=changes_model.NO_MEMORY)
+        changes.start(standby=standby)
 
     def await_start(self, *, deadline: Instant) -> None:
         server = self.node.server
@@ -480,6 +526,7 @@ class LocalServer:
             self.recover_interrupted_clone()
             raise
         self.model.cloning = False
+        self.node.clones += 1
 
     def recover_interrupted_clone(self) -> None:
         if self.model.cloning:

@@ -46,6 +46,19 @@ SCHEDULED_RESTART = "scheduled restart"
 """Of all members, which take turns."""
 DRAIN = "drain"
 """The member is drained for as long as the act lasts, whether or not the cluster can spare it."""
+PENDING, PENDING_IN_FLEET = FOR_CRON = ("pgctl restart --pending --force", "pgctl restart --pending --all --force")
+MINOR_UPGRADE = "pgctl upgrade"
+COMMANDS = (
+    *FOR_CRON, MINOR_UPGRADE, "pgctl restart", "pgctl restart MEMBER", "pgctl restart --pending --switchover",
+    "pgctl switchover", "pgctl switchover MEMBER", "pgctl failover MEMBER", "pgctl reinit MEMBER --wait",
+    "pgctl drain MEMBER", "pgctl drain MEMBER --for 5s", "pgctl drain --host HOST", "pgctl stop",
+)  # fmt: skip
+"""The operator types these (`procedures`). `undrain` and `start` follow when the act has lasted."""
+KILLED, INTERRUPTED, TWICE, BY_COLLEAGUE, ON_ONE_HOST = ("killed", "interrupted", "twice", "by a colleague", "on one host")
+"""How such an act is done, as its `other`. After `number` seconds the run is cut short, or a second one begins."""
+CHANGE_SIZE, LOWER_LIMIT, SET_UNUSABLE = OF_PARAMETERS = ("change a size", "lower a limit", "set an unusable value")
+INSTALL_BINARIES, REBOOT_HOST, FOLLOW_ADVICE = ("install binaries", "reboot the host", "follow advice")
+OF_OPERATOR = (*COMMANDS, *OF_PARAMETERS, INSTALL_BINARIES, REBOOT_HOST, FOLLOW_ADVICE)
 REQUESTS = ("switchover", "switchover", "scheduled switchover", "failover", "restart", "reinitialize")
 """Orders that the swarm also draws several at a time."""
 WRITTEN_REQUEST = "written request"
@@ -179,6 +192,8 @@ class Mode(StrEnum):
     """Fast failover. Played by name, it is a swarm with probes, a quarter of it without that setting."""
     SWARM = "swarm"
     """Each seed draws its own combination of the others: see `swarm`."""
+    PROCEDURES = "procedures"
+    """The histories of the swarm in which an operator works on clusters of any shape: see `procedure_plans`."""
 
 
 @dataclass(frozen=True)
@@ -216,6 +231,7 @@ TABLE: Mapping[Mode, Row] = {
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
     Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS)),
+    Mode.PROCEDURES: Row(more=OF_OPERATOR),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip

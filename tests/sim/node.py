@@ -73,9 +73,11 @@ class Node:
         self.agent: Agent | None = None
         self.patroni: Patroni | None = None
         """The command line meets this in place of the agent."""
-        self.scope = "sim"
+        self.scope = world.scope
         self.lives = 0
         """How many agents have started here."""
+        self.clones = 0
+        """So often its data were replaced by a clone."""
         self.postmaster_began = 0.0
         self.loss_accepted = False
         """Whether a person has overridden the gate for the data that were given up last."""
@@ -97,7 +99,8 @@ class Node:
     def has_fault(self) -> bool:
         """Whether something hinders its host, its server or a thread of its agent."""
         is_held = self.agent is not None and self.world.now < self.agent.failing_until
-        return is_held or any(_FAULTS_OF_HOST(self)) or any(_FAULTS_OF_SERVER(self.server))
+        cannot_start = self.server.changes.is_unusable and not self.server.running
+        return is_held or cannot_start or any(_FAULTS_OF_HOST(self)) or any(_FAULTS_OF_SERVER(self.server))
 
     # --- the agent --------------------------------------------------------------------------------------------------
 

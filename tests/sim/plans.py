@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from tests.sim import swarm
-from tests.sim.checks import statements
+from tests.sim import modes, swarm
+from tests.sim.checks import procedures, statements
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.modes import BATCH, STALL, Mode
 
@@ -24,7 +24,21 @@ STRANDED = Plan(
     first="b",
 )
 """b leads, and follows a foreign timeline after its demotion. The others are tagged nofailover."""
+
+
+def work(*kinds: str, **settings) -> Plan:
+    """The operator does these things in turn, on the leader a, with the settings of `setup`."""
+    acts = (Act(1 + number, kind, LEADER, 2.0, pause=4.0) for number, kind in enumerate(kinds))
+    return busy_plan(*acts, first="a", after=0.0, **settings)
+
+
 RARE = {
+    procedures.COSTS: work("pgctl switchover"),
+    procedures.NOT_FIRST: work(modes.CHANGE_SIZE, modes.PENDING),
+    procedures.TRUE: work("pgctl stop"),
+    procedures.NOT_MISSED: work("pgctl drain MEMBER"),
+    procedures.SUCCEEDS: work(modes.INSTALL_BINARIES, modes.MINOR_UPGRADE),
+    procedures.ADVICE: work(modes.SET_UNUSABLE, modes.PENDING),
     **{each.name: Plan(5.0, "", (), questions=1) for each in statements.INVARIANTS},
     "no checkpoint delays synchronous commits": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),
     "a switchover waits for replay": busy_plan(DIRTY, Act(8, "switchover", SYNCHRONOUS)),

@@ -33,6 +33,7 @@ from pgctl.model.server import (
 from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
+from tests.sim.changes_model import Changes
 from tests.sim.sync_names_model import SyncNames
 
 RECORD = 0x100
@@ -147,6 +148,13 @@ class Server:
     slots: dict[str, int] = field(default_factory=dict)
     """Slot name → records that whoever streams through it has; nothing behind that is removed."""
 
+    changes: Changes = field(default_factory=Changes)
+    apply_delay: float = 0.0
+    """recovery_min_apply_delay, which is longer than a history."""
+    delayed_at: int = 0
+    """With a delay it has replayed only so many records, those of its clone."""
+    follows_archive: bool = False
+
     warms_for: float = 0.0
     """Seconds that prewarming takes. With 0 there are no hot pages."""
     dirty: float = 0.0
@@ -224,6 +232,11 @@ class Server:
         return 0 if self.replay_stands_at is None else max(0, self.flushed - self.replay_stands_at)
 
     @property
+    def held_back(self) -> int:
+        """Records that it has not replayed because of its delay. It connects to no upstream before it has."""
+        return max(0, self.flushed - self.delayed_at) if self.apply_delay and self.recovers else 0
+
+    @property
     def last_redo(self) -> int:
         return self.flushed if self.redo is None else self.redo
 
@@ -287,10 +300,16 @@ class Server:
         at, up, standby = position(self.flushed), self.phase in (Phase.PRIMARY, Phase.STANDBY), self.standby
         reached = self.end(len(self.wal) if standby and self.stalled else self.flushed)  # a standby tells what is written
         to_replay = self.unreplayed * UNREPLAYED + int(self.backlog * REPLAYED_A_SECOND)
+        to_replay += self.held_back * RECORD
+        from_archive = "in archive recovery" if standby and self.follows_archive else None
         return ServerState(
             self.phase,
             postmaster=Postmaster(1, self.born, f"start {self.born}") if self.running else None,
-            version=self.version,
+            version=self.version + self.changes.running,
+            pending_restart=self.changes.pending(standby=standby) if up else (),
+            failed_start=self.changes.failure(),
+            apply_delay=self.apply_delay if standby else 0.0,
+            delayed_by=self.apply_delay if standby and self.held_back else 0.0,
             system_identifier=self.identifier,
             timeline=self.timeline if up else None,
             checkpoint_timeline=self.control_timeline if up else None,
@@ -299,7 +318,7 @@ class Server:
             receive_lsn=reached if standby else None,
             detached=standby and self.upstream is None and not self.streams,
             replay_lsn=Lsn(at + self.boasts * RECORD - to_replay) if standby else None,
-            replication_state="streaming" if self.streams and standby else None,
+            replication_state="streaming" if self.streams and standby else from_archive,
             senders=senders,
             sync_names=self.names_text if up else "",
             commits_wait=bool(self.waiting and self.waits),
@@ -477,6 +496,8 @@ class Server:
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
         self.published = self.apart = self.unopened = self.restored = False
         self.redo, self.recycled, self.dirty = None, 0, 0.0
+        self.delayed_at = self.flushed
+        self.changes.limit_of_primary = other.changes.limit_of_primary
         self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
@@ -526,6 +547,7 @@ class Server:
             self.streams = self.streams and before == self.upstream
         parameters = conf.postgresql.get("parameters") or {}
         own = parameters.get("synchronous_standby_names", "") if isinstance(parameters, Mapping) else ""
+        self.changes.write(parameters)
         self.written_names = str(own) if conf.sync_names is None else conf.sync_names
         self.closed_to_clients = conf.closed or conf.read_only
         self.last_promotion = conf.last_promotion or self.last_promotion
@@ -533,6 +555,7 @@ class Server:
         self.kept_names = self.kept_names if conf.kept_names is None else conf.kept_names
 
     def reload(self) -> None:
+        self.changes.loaded = self.changes.written
         if self.apart and not self.closed_to_clients:
             self.apart = self.unopened = False
             if self.writable:

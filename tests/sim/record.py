@@ -10,6 +10,7 @@ from pgctl.model.history import History
 from pgctl.model.sync import SyncState
 from tests.sim.modes import Mode
 from tests.sim.record_agents import AgentEvent
+from tests.sim.record_procedures import ProcedureEvent
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,6 +237,21 @@ class ActBegan:
 
 
 @dataclass(frozen=True, slots=True)
+class RequestSent(ActBegan):
+    """A command has sent a request. To the invariants of the agents that is an order like any other."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostTakenDown(ActBegan):
+    """The operator has switched a host off, or reboots it. To the invariants of the agents it is lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class StartFailed(ActBegan):
+    """A value keeps a server from starting. To the invariants of the agents its jobs fail."""
+
+
+@dataclass(frozen=True, slots=True)
 class FinalServer:
     """One server at the end."""
 
@@ -251,6 +267,8 @@ class FinalServer:
     waiting: int = 0
     """Commits that wait for their standbys."""
     upstream: str | None = None
+    should_stream: bool = True
+    """It is neither delayed, nor does it follow the archive."""
     needs_operator: bool = False
     """Its agent reports that a person has to act."""
 
@@ -340,6 +358,7 @@ class Reachable:
 
 Event = (
     AgentEvent
+    | ProcedureEvent
     | Reachable
     | Promised
     | Resigned

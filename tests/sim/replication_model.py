@@ -31,6 +31,7 @@ FOREIGN = 40
 """Records of another cluster that the archive holds."""
 SILENCE = 60.0
 """wal_sender_timeout and wal_receiver_timeout."""
+ARCHIVED_EVERY = 5.0
 
 
 def may_follow(server: Server, source: Server) -> bool:
@@ -61,6 +62,8 @@ def receive(server: Server, source: Server) -> bool:
         server.flushed = max(server.flushed, min(theirs, dict(source.switches).get(server.timeline, mine)))
         server.timeline, server.switches = source.timeline, list(source.switches)
     server.streams = True
+    if not server.apply_delay:
+        server.changes.limit_of_primary = source.changes.limit_of_primary
     if source.torn_at == len(server.wal):
         server.torn_at = server.cut_at = source.torn_at
     if server.name in source.slots:
@@ -179,8 +182,11 @@ class Replication:
     def stream(self, server: Server, at: float) -> None:
         """One step of replication to a standby."""
         upstream = self._world.servers.get(server.upstream or "")
-        if upstream is None:
+        is_connected = upstream is not None and server.streams and server.session == upstream.starts
+        if upstream is None or (server.held_back and not is_connected):
             server.streams = False
+            if server.follows_archive and at >= server.heard + ARCHIVED_EVERY:
+                self._restore(server, at)
         elif server.streams and self.is_silent(server, upstream):
             server.streams = at < server.heard + SILENCE
         elif self.is_silent(server, upstream) or not upstream.serves or not may_follow(server, upstream):
@@ -189,6 +195,14 @@ class Replication:
             server.session, server.heard = upstream.starts, at
         elif len(server.wal) <= upstream.flushed:
             self._world.note(DivergedFollowed(at, server.name, upstream.name))
+
+    def _restore(self, server: Server, at: float) -> None:
+        """Gives a standby the WAL that the primary has archived by now."""
+        server.heard = at
+        for primary in self._world.servers.values():
+            if primary.writable and not server.still and may_follow(server, primary):
+                receive(server, primary)
+                server.streams = False
 
     def is_silent(self, server: Server, upstream: Server) -> bool:
         """Whether nothing comes through, and nobody is told."""

@@ -44,6 +44,10 @@ class Process:
         fiber.work = work
         fiber.wake(fiber.turn)
 
+    def resume(self, fiber: "Fiber") -> None:
+        """Runs one of its threads until that waits again."""
+        fiber.switch()
+
     def discard(self) -> None:
         """Unwinds all threads after the history, because the garbage collector never frees a suspended greenlet."""
         self.alive = False
@@ -92,7 +96,7 @@ class Fiber(greenlet):
             self.wake(turn, min(held_for, LOOKS_EVERY))
         else:
             self.turn += 1
-            self.switch()
+            process.resume(self)
 
 
 def sleep(seconds: float) -> None:
@@ -171,6 +175,25 @@ class Condition:
             self._changed.clear()
             self._changed.wait(None if until is None else until - world.now)
         return bool(holds())
+
+
+class SimpleQueue:
+    def __init__(self) -> None:
+        self._items: list[object] = []
+        self._grown = Event()
+
+    def put(self, item: object) -> None:
+        self._items.append(item)
+        self._grown.set()
+
+    def get(self) -> object:
+        while not self._items:
+            self._grown.clear()
+            self._grown.wait()
+        return self._items.pop(0)
+
+    def qsize(self) -> int:
+        return len(self._items)
 
 
 class Thread:

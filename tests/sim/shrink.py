@@ -55,5 +55,7 @@ def _word(value: object) -> str:
             given = (f"{each.name}={getattr(value, each.name)!r}" for each in fields(Act)
                      if getattr(value, each.name) != each.default)  # fmt: skip
             return f"Act({', '.join(given)})"
+        case Plan():
+            return words(value)
         case _:
             return f"Mode({str(value)!r})" if type(value).__name__ == "Mode" else repr(value)

@@ -22,9 +22,11 @@ from pgctl.agent.fencing import guard, record, signals
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
-from pgctl.primitives import http_connection, threads
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.primitives import http_connection, resolver, threads
+from pgctl.setup.cli import votes
 from pgctl.upgrade.agent import jobs as upgrade_jobs
-from tests.sim import fence_model, local_server, network, scheduler, task_model, upgrade_model
+from tests.sim import fence_model, fleet_model, local_server, network, scheduler, still_world, task_model, upgrade_model
 from tests.sim.record_agents import UnexpectedError
 from tests.sim.world import World
 
@@ -39,6 +41,7 @@ THREADING = SimpleNamespace(
 
 def _of_threads() -> Iterator[tuple[Any, str, object]]:
     yield threads, "threading", THREADING
+    yield threads, "queue", SimpleNamespace(SimpleQueue=scheduler.SimpleQueue)
     yield threads.Pool, "take", scheduler.take
     yield threads.Pool, "fill", local_server.nothing
     yield threads.Pool, "reserve", local_server.nothing
@@ -56,7 +59,19 @@ def _refuse_real_request(*_: object) -> None:
     raise AssertionError("a simulated agent has used the real network")
 
 
+def _resolve(host: str, _within: float | None = None) -> tuple[str, ...]:
+    node = fleet_model.nodes(getcurrent().process.world).get(host)
+    return (host if node is None else fleet_model.address(node),)
+
+
+def _poll_etcd(*_: object) -> tuple[EtcdStatus, ...]:
+    return still_world.poll_etcd(getcurrent().process.world).members
+
+
 SUBSTITUTES = (
+    (resolver, "addresses", _resolve),
+    (votes, "read", _poll_etcd),
+    (votes, "learners", lambda *_: {}),
     (http_connection.Exchange, "finish", _refuse_real_request),
     *_of_threads(),
     *(

@@ -9,7 +9,7 @@ import random
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.sim import forecasts, generators, modes
+from tests.sim import forecasts, generators, modes, procedure_plans
 from tests.sim.generators import FIVE, LEADER, NAMES, OTHER, SYNCHRONOUS, WITNESS, Act, Plan
 from tests.sim.modes import EMPTIED, FREEZE, OPEN, SLOW_CHECKPOINT, SLOW_STORE, STALL, Mode
 
@@ -77,6 +77,8 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     """The plan of a seed in any mode."""
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
+    if mode is Mode.PROCEDURES:
+        return procedure_plans.draw(seed, _any(random.Random(f"settings {seed}")) if seed % 3 else AS_SET_UP)
     if mode is Mode.SWARM:
         drawn = with_leader_alone(seed, draw(seed, more))
         drawn = with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn)))

@@ -10,6 +10,7 @@ from pgctl.model.events import Journal, Refused
 from pgctl.model.history import History
 from pgctl.model.server import Phase
 from tests.sim import example_agent_records as agents
+from tests.sim import example_procedure_records
 from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
@@ -68,6 +69,7 @@ def counterexamples() -> dict[str, list[Record]]:
         *OTHERS.items(),
         *OF_STATUS,
         *OF_STATEMENTS,
+        *example_procedure_records.VIOLATIONS,
     ):
         found[invariant].append(each)
     return found

@@ -60,7 +60,7 @@ class TruthLog:
             timeline=server.timeline,
             streams=server.standby and server.streams,
             is_behind=missing * RECORD > BEHIND or bool(server.unreplayed or server.backlog),
-            commits=_commits(world, server),
+            commits=commits(world, server),
             has_lock=stored.holder(world.shared_store) == node.name,
             had_lock_last=node.name in (self._last_holder, self._last_primary),
             is_in_sync_key=node.name in stored.sync(world.shared_store).standbys,
@@ -79,7 +79,7 @@ def etcd_members(world: Any) -> dict[str, bool]:
     return {name: world.dcs_server_answers(name, name) for name in world.voters}
 
 
-def _commits(world: Any, server: Server) -> bool:
+def commits(world: Any, server: Server) -> bool:
     """Returns whether a commit on that server would be acknowledged."""
     if not server.writable or server.still or server.disk_hangs or server.postmaster_hangs:
         return False

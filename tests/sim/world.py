@@ -57,8 +57,11 @@ class World:
     """It asks pgctl about the cluster, if the plan says so (`status_model`)."""
     effects_left: int = 0
     """After so many effects more, whoever does the last of them dies; 0: nobody does."""
+    scope: str = "sim"
 
     def __post_init__(self) -> None:
+        self.fleet: list[World] = [self]
+        """All clusters of the namespace (`fleet_model`)."""
         self.random = random.Random(self.seed)
         self.shared_store = SharedStore(self.clock)
         self.replication = Replication(self)
@@ -109,9 +112,10 @@ class World:
 
     def end(self) -> None:
         """Ends all processes. What their threads do as they unwind is no part of the history."""
-        self.over = True
-        self.story = []
-        self.record = Record()
+        for world in self.fleet:
+            world.over = True
+            world.story = []
+            world.record = Record()
         for process in self.processes:
             process.discard()
 

@@ -35,11 +35,12 @@ def standby_leader(record: Record) -> Seen:
 
 
 def all_stream(record: Record) -> Seen:
-    """Everybody else streams, on the leader's timeline."""
+    """Everybody else streams, on the leader's timeline, unless it is delayed or follows the archive."""
     assert record.end is not None
     latest = max(server.timeline for server in record.end.servers)
     for server in record.end.servers:
-        if not server.writable and not (server.phase == "standby" and server.streams and server.timeline == latest):
+        follows = (server.streams and server.timeline == latest) or not server.should_stream
+        if not server.writable and not (server.phase == "standby" and follows):
             yield f"{server.member} does not stream: {server.phase}, timeline {server.timeline}"
     yield HELD
 

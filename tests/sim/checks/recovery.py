@@ -142,7 +142,7 @@ def rejoins(record: Record) -> Seen:
     rewound = {event.member for event in record.events if isinstance(event, Rewound)}
     for server in record.end.servers:
         if server.member in rewound:
-            there = server.streams or server.writable
+            there = server.streams or server.writable or not server.should_stream
             yield HELD if there else f"{server.member} was rewound, and does not stream"
 
 

@@ -10,9 +10,9 @@ LONG_AGO = 800
 
 
 def log_kept(record: Record) -> Seen:
-    """Whoever may lead next keeps the log for every other member: from where that one is, and not from long ago."""
+    """Whoever may lead next keeps the log for every other member that streams, from where that one is now."""
     assert record.end is not None
-    have = {server.member: len(server.log) for server in record.end.servers}
+    have = {server.member: len(server.log) for server in record.end.servers if server.should_stream or server.streams}
     for server in record.end.servers:
         slots = dict(server.slots)
         for member in have:

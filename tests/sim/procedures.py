@@ -1,0 +1,309 @@
+"""The operator who types real commands, and does what a person would do next.
+
+After a drain the host is switched off for a while, and `undrain` follows. After `stop` comes `start`. A command that an
+error or a finding names as its fix is run. The operator does one thing after another, unless an act is a colleague's.
+"""
+
+import json
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import pairwise
+
+from pgctl.dcs import keys
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.values.proxy import READ_CHECK
+from pgctl.primitives.units import Seconds
+from pgctl.rest.client import ApiCall
+from tests.inproc import InprocStore
+from tests.sim import changes_model, fleet_model, modes, network, sights
+from tests.sim.command_line import Run
+from tests.sim.generators import Act
+from tests.sim.node import Node
+from tests.sim.record import HostTakenDown, RequestSent
+from tests.sim.record_procedures import AdviceFollowed, Ran, SwitchedOff
+from tests.sim.scheduler import Process, sleep
+from tests.sim.sights import Meter
+from tests.sim.world import World
+
+LONGEST_RUN = 900.0
+"""After so many seconds a command is taken to hang, and is killed."""
+WATCHED_FOR = 5.0
+"""For so many seconds after a host is switched off, the rest of the cluster is watched."""
+_HAVE_DRY_RUN = ("restart", "switchover", "failover", "reinit", "drain", "upgrade")
+_FIXES = (*_HAVE_DRY_RUN, "undrain", "start", "resume", "edit-config", "flush")
+"""The other commands only show something, or need what is not simulated."""
+_PIECES_OF_ADVICE = 3
+"""The operator follows at most so many in a row."""
+
+
+class Procedures:
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._process = Process(world, network.OPERATOR)
+        self._to_do: list[tuple[float, Callable[[], None]]] = []
+        self._unfinished = 0
+        self._has_worked = False
+
+    def strikes(self, act: Act, node: Node) -> dict[str, Callable[[], None]]:
+        """Returns what an act comes to, by its kind."""
+        work = {
+            **dict.fromkeys(modes.COMMANDS, partial(self._carry_out, act, node)),
+            modes.FOLLOW_ADVICE: self._follow_findings,
+            modes.REBOOT_HOST: partial(self._reboot, node, act.lasts),
+            modes.CHANGE_SIZE: partial(self._change, changes_model.SIZE, f"{int(self._world.now)}MB"),
+            modes.LOWER_LIMIT: partial(self._change, changes_model.LIMIT, max(30, 90 - int(self._world.now - 1000) // 10)),
+            modes.SET_UNUSABLE: partial(self._change, changes_model.SIZE, changes_model.UNUSABLE),
+            modes.INSTALL_BINARIES: partial(self._install_binaries, node if act.other == modes.ON_ONE_HOST else None),
+        }
+        return {kind: partial(self._begin, each, act) for kind, each in work.items()}
+
+    def _begin(self, work: Callable[[], None], act: Act) -> None:
+        self._has_worked = True
+        if act.other == modes.BY_COLLEAGUE:
+            self._spawn(work)
+            return
+        self._to_do.append((act.pause, work))
+        if len(self._to_do) == 1:
+            self._spawn(self._work_in_turn)
+
+    def _work_in_turn(self) -> None:
+        while self._to_do:
+            pause, work = self._to_do[0]
+            sleep(pause)
+            work()
+            del self._to_do[0]
+
+    def _spawn(self, work: Callable[[], object]) -> None:
+        def counted() -> None:
+            try:
+                work()
+            finally:
+                self._unfinished -= 1
+
+        self._unfinished += 1
+        self._process.spawn("person", counted)
+
+    def finish(self) -> None:
+        """Runs the world until all work has ended, follows the advice of `status`, and undoes what is left."""
+        if not self._has_worked:
+            return
+        self._await_work()
+        self._spawn(self._follow_findings)
+        self._await_work()
+        for world in self._world.fleet:
+            if sights.look(world).has_unusable_value:
+                _set_parameter(world, changes_model.SIZE, None)
+            if keys.DRAINS in world.shared_store.rows:
+                InprocStore(world.shared_store, network.OPERATOR, world.clock).delete(keys.DRAINS, budget=Seconds(1))
+
+    def _await_work(self) -> None:
+        while self._unfinished:
+            self._world.run(self._world.now + 0.5)
+
+    # --- changes that need a restart --------------------------------------------------------------------------------
+
+    def _change(self, name: str, value: object) -> None:
+        for world in self._world.fleet:
+            _set_parameter(world, name, value)
+
+    def _install_binaries(self, only: Node | None) -> None:
+        nodes = fleet_model.nodes(self._world).values()
+        minor = 1 + max(node.server.changes.installed for node in nodes)
+        for node in nodes if only is None else (only,):
+            node.server.changes.installed = minor
+
+    # --- procedures -------------------------------------------------------------------------------------------------
+
+    def _carry_out(self, act: Act, node: Node) -> None:
+        node = self._in_role(act, node)
+        words = tuple(act.kind.replace("MEMBER", node.name).replace("HOST", fleet_model.address(node)).split())
+        if act.other == modes.TWICE:
+            self._world.in_thread(act.number, partial(self._spawn, partial(self._run, words)))
+        ran = self._run(words, act)
+        if ran.code is None:
+            sleep(act.lasts / 4)
+            ran = self._run(words) if act.lasts > 10 else ran
+        elif ran.code:
+            self._follow_hint(ran)
+        if ran.code == 0 and ran.procedure == "drain":
+            self._switch_off(node, act.lasts, whole_host="--host" in words)
+            self._run(("pgctl", "undrain", *words[2 : 4 if "--host" in words else 3]))
+        elif ran.procedure == "stop" and sights.look(self._world).is_paused:
+            sleep(act.lasts / 4)
+            self._run(("pgctl", "start"))
+
+    def _in_role(self, act: Act, node: Node) -> Node:
+        """Returns the member that has the act's role by now, as earlier work may have moved the primary."""
+        leader = self._world.nodes.get(sights.look(self._world).leader)
+        if leader is None or act.member in self._world.nodes:
+            return node
+        standbys = [each for each in self._world.nodes.values() if each is not leader]
+        if act.member == "leader" or not standbys:
+            return leader
+        return standbys[0] if node is leader else node
+
+    def _run(self, words: Sequence[str], act: Act | None = None) -> Ran:
+        """Runs the command after its --dry-run, and notes what it has said and done. The act may cut it short."""
+        world = self._world
+        began = world.now
+        meters = {each.scope: Meter(each) for each in (world.fleet if {"--all", "--host"} & {*words} else (world,))}
+        dry_run = self._type((*words, "--dry-run", "--format", "json")) if words[1] in _HAVE_DRY_RUN else None
+        run = self._type(words, act)
+        announced = _announcements(dry_run) if dry_run else {}
+        effects = {scope: meter.end(announced.get(scope, "")) for scope, meter in meters.items()}
+        busy_at = sorted(at for meter in meters.values() for at in meter.busy_at)
+        was_cut_short = act is not None and act.other == modes.INTERRUPTED and "error: interrupted" in run.stderr.getvalue()
+        ran = Ran(
+            world.now,
+            began,
+            tuple(words),
+            None if was_cut_short else run.code,
+            effects,
+            output=run.stdout.getvalue() + run.stderr.getvalue(),
+            dry_run_code=dry_run and dry_run.code,
+            idle=max(until - since for since, until in pairwise((*busy_at, world.now))),
+            restart_requests=tuple(run.restart_requests),
+        )
+        world.note(ran)
+        return ran
+
+    def _type(self, words: Sequence[str], act: Act | None = None) -> Run:
+        world = self._world
+        world.tell(f"$ {' '.join(words)}")
+        run = Run(world, words[1:])
+        if act is not None and act.other in (modes.KILLED, modes.INTERRUPTED):
+            world.in_thread(act.number, run.kill if act.other == modes.KILLED else run.interrupt)
+        if not run.ended.wait(LONGEST_RUN):
+            run.kill()
+            raise AssertionError(f"`{' '.join(words)}` does not end")
+        said = run.stderr.getvalue() if "json" in words else run.stdout.getvalue() + run.stderr.getvalue()
+        for line in said.splitlines():
+            if not line.startswith(("+", "|")):
+                world.tell(f"> {line}")
+        world.tell(f"{words[1]} {'was killed' if run.code is None else f'exits with {run.code}'}")
+        return run
+
+    # --- work on hosts ----------------------------------------------------------------------------------------------
+
+    def _switch_off(self, node: Node, lasts: float, *, whole_host: bool) -> None:
+        world = self._world
+        on_host = [
+            each for each in fleet_model.nodes(world).values() if fleet_model.address(each) == fleet_model.address(node)
+        ]
+        nodes = on_host if whole_host else [node]
+        began = world.now
+        readable = frozenset(each.name for each in nodes if _passes_read_check(each))
+        meters = {each.world.scope: Meter(each.world) for each in nodes}
+        for each in nodes:
+            _note_absence(each, WATCHED_FOR + lasts)
+            each.lose_host()
+        sleep(WATCHED_FOR)
+        effects = {scope: meter.end() for scope, meter in meters.items()}
+        world.note(SwitchedOff(world.now, began, frozenset(each.name for each in nodes), effects, readable))
+        sleep(lasts)
+        for each in nodes:
+            each.boot()
+
+    def _reboot(self, node: Node, lasts: float) -> None:
+        """Reboots the host without a drain, and returns as soon as the cluster is sound again."""
+        world = self._world
+        began = world.now
+        meter = Meter(world)
+        lives = node.lives
+        _note_absence(node, lasts + 5.0)
+        world.note(RequestSent(world.now, "switchover", node.name, world.now, order=True))
+        node.reboot(lasts)
+        while node.lives == lives or (not sights.look(world).is_sound and world.now < began + lasts + 60.0):
+            sleep(sights.EVERY)
+        world.note(Ran(world.now, began, ("systemctl", "reboot", node.name), 0, {world.scope: meter.end()}))
+
+    # --- advice -----------------------------------------------------------------------------------------------------
+
+    def _follow_hint(self, failed: Ran) -> None:
+        """Runs the fix that a command has named. If the command then fails in the same way, the fix has not worked."""
+        errors = [line for line in failed.output.splitlines() if line.startswith(("error:", "hint:", "warning:"))]
+        if fixes := fixes_in(" ".join(errors)):
+            runs = [self._run(words) for words in fixes]
+            self._let_agents_report()
+            again = self._run(failed.words)
+            is_gone = not any(each.code for each in runs) and (again.code == 0 or errors[0] not in again.output)
+            outputs = tuple(each.output for each in runs)
+            self._world.note(AdviceFollowed(self._world.now, failed.began, errors[0], " ".join(errors), is_gone, outputs))
+
+    def _follow_findings(self) -> None:
+        followed = set()
+        findings = self._findings()
+        for _ in range(_PIECES_OF_ADVICE):
+            began = self._world.now
+            with_fix = (each for each in findings if fixes_in(each["remedy"]) and each["problem"] not in followed)
+            if (finding := next(with_fix, None)) is None:
+                return
+            followed.add(finding["problem"])
+            if "install the newest version on every host" in finding["remedy"]:
+                self._install_binaries(None)
+            outputs = tuple(self._run(words).output for words in fixes_in(finding["remedy"]))
+            for _ in range(3):
+                self._let_agents_report()
+                findings = self._findings()
+                if is_gone := not any(_is_same(finding, each) for each in findings):
+                    break
+            self._world.note(AdviceFollowed(self._world.now, began, finding["problem"], finding["remedy"], is_gone, outputs))
+
+    def _findings(self) -> list[dict[str, str]]:
+        output = self._type(("pgctl", "status", "--format", "json")).stdout.getvalue()
+        findings = json.loads(output or "{}").get("findings", [])
+        for each in findings:
+            self._world.tell(f"> {each['problem']}: {each['remedy']}")
+        return findings
+
+    def _let_agents_report(self) -> None:
+        sleep(sights.look(self._world).loop_wait + 1.0)
+
+
+def fixes_in(advice: str) -> list[tuple[str, ...]]:
+    """Returns the first command that the advice names without a condition, and those that are to follow it."""
+    for sentence in re.split(r"(?<=\.) (?=[A-Z])", advice):
+        quoted = f"`{sentence}`" if sentence.startswith("pgctl ") else sentence
+        chain = re.search(r"`pgctl [^`]*`(, and then (run )?`pgctl [^`]*`)*", quoted)
+        if chain is not None and not re.search(r"\b(if|until)\b", quoted[: chain.start()], re.IGNORECASE):
+            commands = [tuple(shlex.split(each)) for each in re.findall(r"`([^`]*)`", chain[0])]
+            needs_editor = any(words[1] == "edit-config" and not {"-p", "-s"} & {*words} for words in commands)
+            if all(words[1] in _FIXES for words in commands) and not needs_editor:
+                return commands
+    return []
+
+
+def _is_same(one: dict[str, str], other: dict[str, str]) -> bool:
+    return (one["problem"], one["remedy"]) == (other["problem"], other["remedy"])
+
+
+def _announcements(dry_run: Run) -> dict[str, str]:
+    """Returns what a dry run has said of each cluster."""
+    document = json.loads(dry_run.stdout.getvalue() or "[]")
+    rows = document if isinstance(document, list) else [document]
+    scopes = {row["cluster"] for row in rows if "cluster" in row}
+    return {scope: json.dumps([row for row in rows if row.get("cluster") == scope]) for scope in scopes}
+
+
+def _set_parameter(world: World, name: str, value: object) -> None:
+    world.tell(f"{world.scope}: {name} is set to {value}")
+    admin = ClusterStore(InprocStore(world.shared_store, network.OPERATOR, world.clock), world.scope)
+    config = admin.read(budget=Seconds(1)).config
+    if config is not None:
+        section = config.get("postgresql") or {}
+        parameters = {key: each for key, each in {**section.get("parameters", {}), name: value}.items() if each is not None}
+        admin.write_config({**config, "postgresql": {**section, "parameters": parameters}}, budget=Seconds(1))
+
+
+def _note_absence(node: Node, lasts: float) -> None:
+    world = node.world
+    world.tell(f"{node.name}: the operator takes its host down")
+    world.note(HostTakenDown(world.now, "lose host", node.name, world.now + lasts))
+
+
+def _passes_read_check(node: Node) -> bool:
+    client = network.client(node.world, network.OPERATOR, node.clock)
+    (answer,) = client.call_all((ApiCall(node.name, f"http://{node.name}:8008", "GET", READ_CHECK),), budget=Seconds(1))
+    return answer.response is not None and answer.response.status == 200

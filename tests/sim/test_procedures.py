@@ -1,0 +1,96 @@
+"""The real commands that change a cluster, run by the simulated operator. The first leader is a."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.sim import modes, procedure_plans, swarm
+from tests.sim.changes_model import Changes
+from tests.sim.checkers import Result
+from tests.sim.checks import procedures
+from tests.sim.example_procedure_records import SOUND_EVENTS
+from tests.sim.example_records import A_LEADS, record, results
+from tests.sim.generators import LEADER, Act
+from tests.sim.history import run
+from tests.sim.modes import Mode
+from tests.sim.plans import busy_plan, work
+from tests.sim.procedures import fixes_in
+from tests.sim.record_procedures import ChangeTried, Ran
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+
+
+def play(plan, seed=1):
+    outcome = run(seed, plan)
+    assert not outcome.violations, shorter(outcome)
+    return outcome.record.events
+
+
+def codes(events):
+    return [(each.procedure, each.code) for each in events if isinstance(each, Ran)]
+
+
+@pytest.mark.parametrize("invariant", SOUND_EVENTS)
+def test_the_records_that_violate_an_invariant_are_made_from_sound_ones(invariant):
+    assert results(record(*A_LEADS, *SOUND_EVENTS[invariant]))[invariant] is Result.YES
+
+
+def test_the_plans_have_every_shape_and_every_kind_of_work():
+    plans = [swarm.plan(seed, Mode.PROCEDURES) for seed in range(100)]
+    assert {tag for plan in plans for _, tag, _ in plan.tags} >= {"nostream", "replicatefrom", "nofailover"}
+    assert {len(plan.members) for plan in plans} == {1, 2, 3, 4}
+    assert {len(plan.patroni) == len(plan.members) for plan in plans if plan.patroni} == {True, False}
+    assert any(plan.delayed for plan in plans) and any(plan.neighbours for plan in plans)
+    assert any(plan.mode is Mode.STANDBY for plan in plans)
+    assert {act.kind for plan in plans for act in plan.acts} >= {*modes.COMMANDS, *procedure_plans.OBSTACLES}
+    assert {act.other for plan in plans for act in plan.acts} >= {modes.KILLED, modes.INTERRUPTED, modes.TWICE}
+
+
+def test_a_history_with_commands_replays_exactly():
+    plan = work("pgctl restart")
+    assert run(1, plan).story == run(1, plan).story
+
+
+@pytest.mark.parametrize("how", [modes.KILLED, modes.INTERRUPTED])
+def test_a_run_that_is_cut_short_restarts_no_further_member(how):
+    events = play(busy_plan(Act(1, "pgctl restart", LEADER, 2.0, how, 0.3), first="a"))
+    (ran,) = (each for each in events if isinstance(each, Ran))
+    assert ran.code is None and [name for _, name in ran.restart_requests] == ["b"]
+
+
+def test_a_fleet_is_restarted_and_its_host_is_drained():
+    neighbour = replace(busy_plan(), members=procedure_plans.NEIGHBOURS[0], first="l")
+    events = play(work(modes.CHANGE_SIZE, modes.PENDING_IN_FLEET, "pgctl drain --host HOST", neighbours=(neighbour,)))
+    assert codes(events) == [("restart", 0), ("drain", 0), ("undrain", 0)]
+    assert "".join(each.member for each in events if isinstance(each, ChangeTried)) == "bcakml"
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_overlapping_runs_of_cron_keep_an_unusable_value_from_the_primary_of_patroni(seed):
+    acts = (Act(1, modes.SET_UNUSABLE, LEADER), Act(2, modes.PENDING, LEADER, 0, modes.TWICE, 0.5 * seed, pause=8.0))
+    events = play(busy_plan(*acts, first="a", patroni=tuple((name, "4.1.0") for name in "abc")), seed)
+    assert {each.member for each in events if isinstance(each, ChangeTried)} == {"b"}
+
+
+def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
+    pending = Changes.pending
+    monkeypatch.setattr(Changes, "failure", lambda changes: None)
+    monkeypatch.setattr(Changes, "pending", lambda changes, **role: () if changes.has_failed else pending(changes, **role))
+    violations = run(1, work(modes.SET_UNUSABLE, modes.PENDING)).violations
+    assert procedures.NOT_FIRST in {each.invariant for each in violations}
+
+
+@pytest.mark.parametrize(
+    ("advice", "fixes"),
+    [
+        ("pgctl restart prod --pending", ["restart prod --pending"]),
+        ("run `pgctl undrain prod b`, or `pgctl drain prod b --for 1h` if the work continues", ["undrain prod b"]),
+        ("start a. Or run `pgctl undrain b`, and then `pgctl failover b`. WAL is lost.", ["undrain b", "failover b"]),
+        ("Start it. If it is lost, `pgctl resume` lets a standby take over.", []),
+        ("`pgctl status` says more.", []),
+        ("pgctl edit-config prod", []),
+    ],
+)
+def test_the_operator_takes_only_an_unconditional_fix_for_advice(advice, fixes):
+    assert [" ".join(words[1:]) for words in fixes_in(advice)] == fixes
