@@ -212,6 +212,8 @@ class Member(NamedTuple):
     """Keys of the cluster's `postgresql` section for which its own file has another value."""
     problems: tuple[str, ...] = ()
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
+    problem_kinds: tuple[str, ...] = ()
+    """The `ProblemKind` of each of these. An earlier release gives none."""
     unanswered: bool = False
     """Its server runs, and gives its agent no session."""
     warnings: tuple[str, ...] = ()

@@ -25,9 +25,10 @@ from pgctl.model.values import pair as pair_setting
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict import availability, drained, failures
+from pgctl.verdict import availability, drained, failures, reported
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
+from pgctl.verdict.reported import Meaning
 
 STALLED_AFTER = 60.0
 """Seconds without progress after which long work is an error."""
@@ -60,10 +61,18 @@ def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Finding:
 
 def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> Finding:
     """Returns a member's problem with its cause. While a job is at work on it, that is an error only if the job stalls."""
-    finding = Finding(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
+    member = cluster.member(name)
+    meaning = reported.behind(member, problem)
+    finding = Finding(
+        problem,
+        _seen(cluster, reading, name),
+        _fix(cluster, reading, name, meaning),
+        name,
+        risk=meaning.risk if meaning else _risk_of_absence(reading, name),
+        may_be_lost_writes=reported.may_be_lost_writes(member, problem),
+    )
     job = (reading.by_name[name].report.job if name in reading.by_name else None) or JobProgress()
     is_retry = job.for_s < STALLED_AFTER and _failure(cluster, reading, name) is not None
-    member = cluster.member(name)
     if member is not None and member.state == State.RESTORED and _failure(cluster, reading, name) is None:
         finding = finding._replace(severity=Severity.WARNING)  # an operator has asked for that
     if not job.progress or is_retry or _is_in_service(member):
@@ -77,6 +86,13 @@ def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> F
     log = agent_advice.log(cluster, name, reading.answers)
     remedy = f"check the disks and the network of {name} and of its source, and read {log}"
     return finding._replace(problem=f"{problem}, and has stalled", cause=cause, remedy=remedy)
+
+
+def _risk_of_absence(reading: Reading, name: str) -> str:
+    """Returns the risk of a standby that is out of service, as the election sees it. It is empty for that of the row."""
+    if name in reading.outcome.candidates:
+        return "It could still be promoted, but may soon be unable to take over."
+    return "It is unknown whether this standby could be promoted." if name in reading.in_doubt else ""
 
 
 def _is_in_service(member: Member | None) -> bool:
@@ -182,11 +198,12 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     return f"{back}. Or promote {names[0]} now with `{command}`. {loss}"
 
 
-def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
-    """Returns what to do about a member with a problem."""
+def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:
+    """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it."""
     member = cluster.member(name)
     logs = agent_advice.log(cluster, name, reading.answers)
-    if member is not None and member.failed_start is not None:
+    is_about_other = meaning is not None and meaning is not reported.FAILED_START
+    if member is not None and member.failed_start is not None and not is_about_other:
         return restarts.remedy(cluster, member.failed_start)
     if (failure := _failure(cluster, reading, name)) is not None and failure.hint:
         return failure.hint
@@ -202,6 +219,8 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return f"{agent_advice.find_cause(cluster, name, reading.answers)}{lost if can_be_forgotten else ''}"
     if (problem := _with_own_fix(cluster, reading, member)) is not None:
         return problem.hint
+    if meaning is not None and meaning.fix != reported.SEARCH:
+        return reported.fix(reading, name, meaning)
     is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"
@@ -238,11 +257,8 @@ def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         member = cluster.member(name)
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
         only_waits = is_sound and not has_upstream and not membership.is_streaming(member)
-        risk = (
-            "It could still be promoted, but may soon be unable to take over." if name in reading.outcome.candidates else ""
-        )
         for problem in problems if name not in ("", cluster.leader_name) else ():
-            yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else (), risk=risk)
+            yield _of_member(cluster, reading, name, problem)._replace(follows=of_leader if only_waits else ())
 
 
 def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
@@ -266,12 +282,12 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
 
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
-    reported = availability.problems_by_member(reading.picture).keys()
+    troubled = availability.problems_by_member(reading.picture).keys()
     for name, blocker in sorted(reading.outcome.blockers.items()) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
-        if name in reported or cluster.upgrade.apart(name) or not reading.statuses[name].answered:
+        if name in troubled or cluster.upgrade.apart(name) or not reading.statuses[name].answered:
             continue
         yield Finding(f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.explanation(name), name)
 

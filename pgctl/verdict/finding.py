@@ -27,6 +27,8 @@ class Finding(NamedTuple):
     """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
     quoted: str = ""
     """The message, if the finding only reports a failure. It is not listed beside an earlier finding that has it."""
+    may_be_lost_writes: bool = False
+    """It may be all that tells of lost writes, so it cannot be accepted."""
     check: str = ""
     risk: str = ""
 

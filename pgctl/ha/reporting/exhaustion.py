@@ -60,13 +60,11 @@ def full_in(view: View, *, wal: bool) -> float | None:
     return free(disk) / rate if rate > 0 else None
 
 
-def problems(view: View) -> tuple[str, ...]:
-    """A sentence for each. They hold no amounts, as the member key is written for each change."""
-    return tuple(filter(None, (_wraparound(view), _full_disk(view.server.disk))))
+def wraparound_problem(view: View) -> str | None:
+    """The primary alone reports it: standbys have the same ages, and cannot change them.
 
-
-def _wraparound(view: View) -> str | None:
-    """The primary alone reports it: standbys have the same ages, and cannot change them."""
+    Neither problem has an amount, as the member key is written for each change.
+    """
     found = view.server.wraparound
     if found is None or found.age < serving.CRITICAL or view.server.phase is not Phase.PRIMARY:
         return None
@@ -74,7 +72,8 @@ def _wraparound(view: View) -> str | None:
     return f"{what} {found.ids} wraparound: {found.cause}; `pgctl doctor` shows the fix"
 
 
-def _full_disk(disk: DiskSpace | None) -> str | None:
+def disk_problem(view: View) -> str | None:
+    disk = view.server.disk
     places = (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)) if disk else ()
     full = next((name for name, free, total in places if free < min(LAST_BYTES, LAST_SHARE * total)), None)
     return full and f"the disk for {full} is nearly full; `pgctl doctor` shows what to do"

@@ -20,6 +20,7 @@ from pgctl.ha.types.view import ReadView, View
 from pgctl.model import holdups, replay, sync_eligibility
 from pgctl.model.cluster import Status
 from pgctl.model.member import BackendCrashes, Member, Role, State
+from pgctl.model.problem_kinds import ProblemKind
 from pgctl.model.server import Phase
 from pgctl.primitives.units import show_bytes
 
@@ -48,6 +49,10 @@ def problem(view: View) -> str:
 
 def problems(view: View) -> tuple[str, ...]:
     """What keeps the server here from its work, and which of its parameters it cannot use."""
+    return tuple(_problems_with_kinds(view))
+
+
+def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     retries = view.recall(Retries)
     # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
     idle = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
@@ -57,22 +62,26 @@ def problems(view: View) -> tuple[str, ...]:
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name = None if bad_name is None else f"its name {bad_name}; {hint}"
     found = (
-        serving.problem(view),
-        *exhaustion.problems(view),
-        _restored(view),
-        view.memory.needs_operator,
-        irreversible.problem(view),
-        _abandoned_data(view),
-        failure,
-        name,
-        view.server.start_error,
-        str(view.server.failed_start or ""),
-        replay_progress.problem(view) or _far_behind(view),
-        _blocked(view),
-        slow.problem(view),
-        outdated_dcs.describe(view),
+        (serving.problem(view), ProblemKind.NOT_SERVING),
+        (exhaustion.wraparound_problem(view), ProblemKind.WRAPAROUND),
+        (exhaustion.disk_problem(view), ProblemKind.FULL_DISK),
+        (_restored(view), ProblemKind.RESTORED),
+        (view.memory.needs_operator, ProblemKind.NEEDS_DECISION),
+        (irreversible.problem(view), ProblemKind.NEEDS_DECISION),
+        (_abandoned_data(view), ProblemKind.ABANDONED_DATA),
+        (failure, ProblemKind.FAILURE),
+        (name, ProblemKind.NAME),
+        (view.server.start_error, ProblemKind.NEXT_START),
+        (str(view.server.failed_start or ""), ProblemKind.FAILED_START),
+        (replay_progress.problem(view) or _far_behind(view), ProblemKind.SLOW_REPLAY),
+        (_blocked(view), ProblemKind.HELD_REPLAY),
+        (slow.problem(view), ProblemKind.SLOW_STANDBY),
+        (outdated_dcs.describe(view), ProblemKind.OUTDATED_DCS),
+        *((each, ProblemKind.LOST_SLOT) for each in lost_slots.problems(view)),
+        *((each, ProblemKind.UNREADY_SLOT) for each in logical_slots.problems(view)),
+        *((each, ProblemKind.REJECTED_PARAMETER) for each in rejected),
     )
-    return (*filter(None, found), *lost_slots.problems(view), *logical_slots.problems(view), *rejected)
+    return {text: kind for text, kind in found if text}
 
 
 def _far_behind(view: View) -> str | None:
@@ -166,6 +175,7 @@ def member(view: ReadView) -> Member:
     tags = host.tags.apart() if apart else host.tags  # clients must not find it as a replica either
     up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
     standby = server.phase is Phase.STANDBY
+    found = _problems_with_kinds(view)
     return Member(
         name=host.name,
         conn_url=host.conn_url,
@@ -191,7 +201,8 @@ def member(view: ReadView) -> Member:
         proxy_url=host.proxy_url,
         recent_events=view.recall(OwnEvents).recent_events,
         overrides=server.overrides,
-        problems=problems(view),
+        problems=tuple(found),
+        problem_kinds=tuple(found.values()),
         unanswered=up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),

@@ -60,6 +60,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         recent_events=events.read_list(own.get("deeds")),
         overrides=json_values.texts(own.get("overrides")),
         problems=problems,
+        problem_kinds=json_values.texts(own.get("problem_kinds")),
         # Earlier releases say so only among their problems.
         unanswered=json_values.flag(own.get("unanswered")) or any(each.startswith(UNANSWERED) for each in problems),
         warnings=json_values.texts(own.get("warnings")),
@@ -117,6 +118,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "overrides": list(member.overrides),
         "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
+        "problem_kinds": list(member.problem_kinds),
         "unanswered": member.unanswered,
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),

@@ -101,6 +101,7 @@ def test_why_a_server_does_not_start_is_in_the_key():
         cluster=Cluster("prod"),
     )
     assert member_key.member(failed).problems == ("port 5432 is in use",)
+    assert member_key.member(failed).problem_kinds == ("failure",)
     assert member_key.member(replace(failed, server=ServerState(Phase.STANDBY))).problems == ()
 
 

@@ -1,0 +1,134 @@
+"""The table of the risk and the fix of each kind of problem that a member reports of itself. Pure.
+
+No risk here says whether the member could be promoted. Only the election says that.
+"""
+
+from collections.abc import Mapping
+from itertools import repeat
+from typing import NamedTuple
+
+from pgctl.model import agent_advice
+from pgctl.model.member import Member
+from pgctl.model.problem_kinds import ProblemKind
+from pgctl.verdict import members
+from pgctl.verdict.reading import Reading
+
+
+class Meaning(NamedTuple):
+    risk: str
+    fix: str
+    """It may have the fields that `fix` fills in."""
+    may_be_lost_writes: bool = False
+
+
+SEARCH = "look for the cause in the server's log and in {log}"
+FAILED_START = Meaning("The new settings are not in effect there.", "correct them with `{edit_config}`")
+_UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH, may_be_lost_writes=True)
+_MEANINGS: Mapping[str, Meaning] = {
+    ProblemKind.NOT_SERVING: Meaning("Its clients hang, or cannot connect.", f"check its disks and its load, and {SEARCH}"),
+    ProblemKind.WRAPAROUND: Meaning(
+        "At the limit all writes fail, and no failover helps.",
+        "end what holds VACUUM back, and then run VACUUM. The finding about the oldest ID in `{doctor}` has the commands",
+    ),
+    ProblemKind.FULL_DISK: Meaning("A server whose disk is full stops.", "{free_disk_space}"),
+    ProblemKind.RESTORED: Meaning(
+        "It has none of the later commits.", "copy the rows that you need from it, and then run `{reinit}`"
+    ),
+    ProblemKind.NEEDS_DECISION: Meaning(
+        "It stays out of service until you decide, because commits may be lost either way.",
+        "save what only its data has, and then do as the message says. `{explain}` has the evidence",
+        may_be_lost_writes=True,
+    ),
+    ProblemKind.ABANDONED_DATA: Meaning(
+        "The cluster may lack commits that only this directory has.",
+        "recover the rows that you need from a copy of that directory, and then delete it",
+        may_be_lost_writes=True,
+    ),
+    ProblemKind.FAILURE: Meaning("Its agent cannot manage its server until that works.", SEARCH),
+    ProblemKind.NAME: Meaning(
+        "Commits never wait for it, so it is not known to have them all.",
+        "stop its agent, change `name` in its configuration file, and start it again",
+    ),
+    ProblemKind.NEXT_START: Meaning(
+        "Its server stays down after a crash or a reboot.", "correct what the message names, and then run `{reload}`"
+    ),
+    ProblemKind.FAILED_START: FAILED_START,
+    ProblemKind.SLOW_REPLAY: Meaning(
+        "Queries there see old rows, and a promotion would take as long as the replay.",
+        "check its disk and its processor. To see what replay waits for, run `{replay_wait}`",
+    ),
+    ProblemKind.HELD_REPLAY: Meaning(
+        "It gets no new WAL until its replay continues.",
+        "end the queries that the message names, or resume a paused replay with `{resume_replay}`",
+    ),
+    ProblemKind.SLOW_STANDBY: Meaning(
+        "Every commit takes as long as that standby does.", "check the disk and the network of that standby"
+    ),
+    ProblemKind.OUTDATED_DCS: Meaning(
+        "The DCS may name the wrong leader, and have old settings.",
+        "wait for the agents to correct the leader, and then check the settings with `{show_config}`",
+        may_be_lost_writes=True,
+    ),
+    ProblemKind.LOST_SLOT: Meaning(
+        "The consumer of that slot lacks changes.",
+        "do as the message says, and then resynchronize the consumer",
+        may_be_lost_writes=True,
+    ),
+    ProblemKind.UNREADY_SLOT: Meaning(
+        "After a failover to it, the consumer of that slot would miss changes.",
+        "start the consumer of that slot, and let it catch up",
+    ),
+    ProblemKind.REJECTED_PARAMETER: Meaning(
+        "Its server does not behave as that parameter says.",
+        "correct the value with `{edit_config}`, or in its configuration file if it is set there",
+    ),
+}
+_EXPLAIN_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKind.HELD_REPLAY, ProblemKind.FULL_DISK)
+_REPLAY_WAIT = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE backend_type = $$startup$$"
+
+
+def behind(member: Member | None, sentence: str) -> Meaning | None:
+    """Returns the meaning of the member's own problem that a finding with this sentence is about, if it is about one.
+
+    A member in service has a finding for each of its problems. Any other has one for all, of which few explain its absence.
+    """
+    is_in_service = _is_of_member_in_service(member, sentence)
+    for problem, kind in _with_kinds(member):
+        is_cause = sentence.endswith(f": {problem}") if is_in_service else kind in _EXPLAIN_ABSENCE
+        if is_cause:
+            return _MEANINGS.get(kind, _UNKNOWN)
+    return None
+
+
+def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
+    """Returns whether a finding with this sentence may be all that tells of lost writes."""
+    if _is_of_member_in_service(member, sentence):
+        return (behind(member, sentence) or _UNKNOWN).may_be_lost_writes
+    return any(_MEANINGS.get(kind, _UNKNOWN).may_be_lost_writes for _, kind in _with_kinds(member))
+
+
+def _is_of_member_in_service(member: Member | None, sentence: str) -> bool:
+    return member is not None and sentence.startswith(f"{member.name}: ")
+
+
+def _with_kinds(member: Member | None) -> list[tuple[str, str]]:
+    if member is None:
+        return []
+    has_kinds = len(member.problem_kinds) == len(member.problems)
+    return list(zip(member.problems, member.problem_kinds if has_kinds else repeat(""), strict=False))
+
+
+def fix(reading: Reading, name: str, meaning: Meaning) -> str:
+    """Returns the fix, with the commands for that member."""
+    return meaning.fix.format(
+        log=agent_advice.log(reading.picture.cluster, name, reading.answers),
+        doctor=reading.command("doctor"),
+        explain=reading.explanation(name),
+        reinit=reading.command("reinit", name),
+        reload=reading.command("reload", name),
+        edit_config=reading.command("edit-config"),
+        show_config=reading.command("show-config"),
+        replay_wait=reading.command("query", "-m", name, "-c", _REPLAY_WAIT),
+        resume_replay=reading.command("query", "-m", name, "-c", "SELECT pg_wal_replay_resume()"),
+        free_disk_space=members.disk_fix(reading, name, "data"),
+    )
