@@ -65,6 +65,7 @@ class Settings(NamedTuple):
     witness_sites: Mapping[str, str] = MappingProxyType({})
     pair: Pair | None = None
     staging_copy: bool = False
+    accepted_findings: tuple[str, ...] = ()
 
     @property
     def stop_timeout(self) -> float:
@@ -286,6 +287,7 @@ TABLE: tuple[Setting, ...] = (
     ),
     Setting("pair", Kind.PAIR, "the partner at another site, and which of the two is the primary; the agents write it"),
     Setting("staging_copy", Kind.FLAG, "have `pgctl status` say that the cluster is a copy; `pgctl setup --copy` sets it"),
+    Setting("accepted_findings", Kind.NAMES, "the findings that are intended, each as a check or as `check/member`"),
     Setting("witness_sites", Kind.SITES, "the site of each witness, which `pgctl join --witness --site` records"),
     Setting(
         "postgresql", Kind.MAPPING, "the configuration of PostgreSQL for all members, such as `parameters` and `pg_hba`"

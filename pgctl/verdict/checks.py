@@ -16,6 +16,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.trials import Trial
 from pgctl.rest import certificates
 from pgctl.verdict import (
+    accepted,
     cluster,
     commits,
     drained,
@@ -223,10 +224,15 @@ def merged(added: Iterable[Check]) -> list[Check]:
 def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:
     """Runs the checks, and leaves out what only follows from another finding or from a drain.
 
-    Errors come first, and otherwise the order is that of the table.
+    Errors come first, and otherwise the order is that of the table. Accepted findings come last, as advice. They explain no
+    other finding, because its consequence may not be intended.
     """
-    yielded = [(check, finding) for check in checks for finding in check.find(reading)]
-    yielded = [(check, finding) for check, finding in yielded if not drained.is_expected(reading, check.id, finding)]
+    found = (
+        (check, each.of_check(check.id, check.severity, check.risk)) for check in checks for each in check.find(reading)
+    )
+    yielded = [(check, finding) for check, finding in found if not drained.is_expected(reading, check.id, finding)]
+    intended = [finding for _, finding in yielded if accepted.is_accepted(reading, finding)]
+    yielded = [(check, finding) for check, finding in yielded if finding not in intended]
     present = {(check.id, member) for check, finding in yielded for member in (finding.member, "")}
     causes: list[tuple[Check, Finding]] = []
     for check, finding in yielded:
@@ -238,8 +244,9 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
         )
         if present.isdisjoint(finding.follows) and not is_said:
             causes.append((check, finding))
-    findings = ((check.impact, finding.of_check(check.id, check.severity, check.risk)) for check, finding in causes)
-    return sorted(findings, key=lambda pair: pair[1].severity is not Severity.ERROR)
+    causes.sort(key=lambda pair: pair[1].severity is not Severity.ERROR)
+    as_advice = ((Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in intended)
+    return [*((check.impact, finding) for check, finding in causes), *as_advice]
 
 
 def run(checks: Iterable[Check], reading: Reading) -> tuple[Finding, ...]:

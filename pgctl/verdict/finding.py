@@ -10,6 +10,7 @@ PUBLISHED_FIELDS = ("check", "severity", "member", "problem", "evidence", "risk"
 class Severity(StrEnum):
     ERROR = "error"
     WARNING = "warning"
+    ACCEPTED = "accepted"  # by the setting accepted_findings
 
 
 class Finding(NamedTuple):

@@ -15,7 +15,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import Source
 from pgctl.model.promotion_losses import Kind, Loss
 from pgctl.model.values.dcs_servers import Health
-from pgctl.verdict import drained, failures, promotion, quorum
+from pgctl.verdict import accepted, drained, failures, promotion, quorum
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
 from pgctl.verdict.reading import Reading
@@ -236,10 +236,11 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         return
     alone = len(cluster.members) < 2 and not membership.silent(cluster)
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(reading.outcome.blockers.items()) if blocker)
+    add_one = f"{agent_advice.start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
     yield Finding(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        agent_advice.start(cluster, "", reading.answers) if alone else reading.explanation(),
+        add_one if alone else reading.explanation(),
         severity=Severity.WARNING if alone else None,
         follows=(("standby", ""),),
     )

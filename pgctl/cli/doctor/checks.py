@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 from pgctl import features
 from pgctl.cli.doctor import host, member_units
-from pgctl.verdict import checks, judge
+from pgctl.verdict import accepted, checks, judge
 from pgctl.verdict.checks import Check
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import LocalAgent, Reading
@@ -36,6 +36,8 @@ CHECKS = (
           _local(member_units.dropped_settings), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
           _local(host.warnings)),
+    Check("settings", _WARNING, "The finding that was meant still counts.",
+          lambda reading: accepted.void_entries({check.id for check in all_checks()}, reading)),
 )  # fmt: skip
 
 

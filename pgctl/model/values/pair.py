@@ -15,7 +15,7 @@ from pgctl.model.values import json_values, merge
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
 
-OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", *merge.SLOTS)
+OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", "accepted_findings", *merge.SLOTS)
 """What each site has for itself, besides `postgresql.poolers`. Nobody would consume a slot at the other site."""
 
 SLOT = "pgctl_standby_cluster"

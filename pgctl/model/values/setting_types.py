@@ -83,6 +83,7 @@ class Kind(StrEnum):
     PROXY = "proxy"
     SITES = "mapping of names to sites"
     PAIR = "pair"
+    NAMES = "list of names"
 
 
 _PARSERS: Mapping[Kind, Callable[[str], float]] = {
@@ -226,6 +227,13 @@ def _sites(value: object) -> tuple[Mapping[str, str], str]:
     return sites, f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
 
 
+def _names(value: object) -> tuple[tuple[str, ...], str]:
+    """Takes a list, or a text with commas."""
+    if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(each, str) for each in value)):
+        raise ValueError(f"must be a list of names, not {shown(value)}")
+    return json_values.listed(value), ""
+
+
 def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     if not isinstance(value, list):
         raise ValueError(f"must be a list, not {shown(value)}")
@@ -268,6 +276,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.MATCHERS: _matchers,
     Kind.MAPPING: _postgresql,
     Kind.SITES: _sites,
+    Kind.NAMES: _names,
     Kind.PROXY: lambda value: (proxy.read(value), ""),
     Kind.PAIR: lambda value: (pair.read(value), ""),
 }

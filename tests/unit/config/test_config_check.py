@@ -87,7 +87,7 @@ def test_the_sample_has_every_key_that_is_not_out_of_place_there() -> None:
 
 
 def test_the_sample_has_the_defaults_of_the_settings() -> None:
-    structured = (Kind.PROXY, Kind.PAIR, Kind.SITES, Kind.STANDBY, Kind.SLOTS, Kind.MATCHERS, Kind.MAPPING)
+    structured = (Kind.PROXY, Kind.PAIR, Kind.SITES, Kind.NAMES, Kind.STANDBY, Kind.SLOTS, Kind.MATCHERS, Kind.MAPPING)
     for row in (row for row in settings.TABLE if row.kind not in structured):
         default = row.default.value if isinstance(row.default, settings.SyncMode) else row.default
         value = json.dumps(settings.NEW_CLUSTER.get(row.name, default)).strip('"')

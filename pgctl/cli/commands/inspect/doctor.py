@@ -1,5 +1,6 @@
 """`pgctl doctor`: find what is wrong or risky, with the evidence and a fix."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 import click
@@ -25,7 +26,8 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
 
     Reads the cluster from its DCS, asks every member, and checks the configuration of this host's agent. If that
     member runs Patroni, it also says what will be different with pgctl-agent. Changes nothing. Exits with status 1
-    when there is an error, and with 0 when there are only warnings.
+    when there is an error, and with 0 when there are only warnings. Findings that the setting
+    accepted_findings names are shown as accepted, and do not count.
     """
     if as_json:
         context.output_format = Format.JSON
@@ -39,10 +41,13 @@ def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     """Returns a few lines for each finding and the totals, or for programs a list of findings."""
     lines = [line for finding in found for line in lines_of(finding)]
     lines += differences.lines(reading)
-    errors = sum(finding.severity is Severity.ERROR for finding in found)
+    counts = Counter(finding.severity for finding in found)
+    errors = counts[Severity.ERROR]
     verdict = judge.judge(reading)
     lines += [] if verdict.level is Level.HEALTHY else [verdict.headline]
-    total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(len(found) - errors, 'warning')}"
+    total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(counts[Severity.WARNING], 'warning')}"
+    if counts[Severity.ACCEPTED]:
+        total += f", {counts[Severity.ACCEPTED]} accepted"
     rows = tuple(tuple(map(str, finding.to_mapping().values())) for finding in found)
     value = [finding.to_mapping() for finding in found]
     code = ExitCode.FAILED if errors else ExitCode.DONE
