@@ -82,4 +82,7 @@ def upstream(cluster: Cluster, member: Member) -> str | None:
     if member.name == cluster.leader_name or member.tags.nostream:
         return None
     named = cluster.member(member.tags.replicatefrom or "")
-    return named.name if named is not None and named.name != member.name else cluster.leader_name
+    if named is None or named.name == member.name:
+        return cluster.leader_name
+    leaves_it = named.drained and agent_advice.programs(cluster, member.name) != (agent_advice.PATRONI,)
+    return cluster.leader_name if leaves_it else named.name

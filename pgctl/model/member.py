@@ -243,6 +243,11 @@ class Member(NamedTuple):
     unit: str = ""
     """The systemd unit that runs its agent, if that is not pgctl-agent."""
 
+    @property
+    def relays_wal(self) -> bool:
+        """Whether the standbys that name it in `replicatefrom` follow it now. Otherwise they follow the leader."""
+        return self.state == State.RUNNING and not self.drained
+
     @classmethod
     def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
         """Returns a member of the cluster `scope` of which only the addresses are known."""

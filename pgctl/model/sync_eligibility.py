@@ -33,7 +33,9 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
     if own := _own_obstacle(member):
         return own
     upstream = member.tags.replicatefrom or member.name
-    cascades = upstream not in (member.name, cluster.leader_name) and membership.is_streaming(cluster.member(upstream))
+    cascades = upstream not in (member.name, cluster.leader_name, *cluster.drains) and membership.is_streaming(
+        cluster.member(upstream)
+    )
     return f"streams from {upstream} by its tag replicatefrom" if cascades else None
 
 

@@ -16,7 +16,7 @@ from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State, slot_name
+from pgctl.model.member import Member, Role, slot_name
 from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.upgrade import Step
@@ -46,13 +46,13 @@ def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | 
 
 
 def target(view: ReadView) -> Member | None:
-    """The member to follow: the one named by `replicatefrom` while it runs, else the leader."""
+    """The member to follow: the one named by `replicatefrom` while it runs and is not drained, else the leader."""
     cluster = view.cluster
     if view.host.tags.nostream:
         return None
     wanted = view.host.tags.replicatefrom
     cascade = cluster.member(wanted) if wanted and wanted != view.me else None
-    if cascade is not None and cascade.state == State.RUNNING:
+    if cascade is not None and cascade.relays_wal:
         return cascade
     leader = cluster.leader_member
     return leader if leader is not None and leader.name != view.me else None
@@ -89,7 +89,7 @@ def _follows(cluster: Cluster, member: Member, leader: Member) -> bool:
         if not membership.is_streaming(member) or member.timeline != leader.timeline:
             return False
         cascade = cluster.member(member.tags.replicatefrom or "")
-        if cascade is None or cascade.state != State.RUNNING or cascade.name in (leader.name, member.name):
+        if cascade is None or not cascade.relays_wal or cascade.name in (leader.name, member.name):
             return True
         member = cascade
     return False

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from pgctl.ha.derived import derived
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State, slot_name
+from pgctl.model.member import Member, slot_name
 from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import WantedSlot
 from pgctl.model.settings import Settings
@@ -84,7 +84,7 @@ def expected_active(view: ReadView, member: Member, *, leading: bool) -> bool:
         leader = view.cluster.leader_name
         return upstream == view.me and member.name != leader
     through = view.cluster.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
-    return through is None or through.state != State.RUNNING
+    return through is None or not through.relays_wal
 
 
 def use_slots(view: View) -> bool:

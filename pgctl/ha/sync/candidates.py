@@ -272,9 +272,11 @@ def _cascades(view: ReadView, member: Member) -> bool:
     seen: set[str] = set()
     source = member.tags.replicatefrom
     while source and source != view.me and source not in seen:
+        upstream = view.cluster.member(source)
+        if upstream is not None and upstream.drained:
+            return False
         if source in evidence.streaming(view):
             return True
         seen.add(source)
-        upstream = view.cluster.member(source)
         source = upstream.tags.replicatefrom if upstream else None
     return False

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.dcs.kubernetes.options import LabelNames, pod_labels
+from pgctl.ha.replication import upstream
 from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import wanted
 from pgctl.ha.types.memory import Memory
@@ -12,7 +13,7 @@ from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Status
 from pgctl.model.documents.member import write_member
 from pgctl.model.drains import Drain
-from pgctl.model.member import Member
+from pgctl.model.member import Member, Tags
 from pgctl.model.server import Phase, ServerState
 
 CLUSTER = Cluster("prod", Leader("a", 1), (Member("a"), Member("b")), drains={"b": Drain(until=9000, complete=True)})
@@ -43,3 +44,13 @@ def test_the_leader_keeps_its_slot_for_the_announced_time():
     view = replace(view_of("a", absent), memory=Memory().put(wanted.Retained((("b", 0),))))
     assert wanted.retained(view).names == ("a", "b")
     assert wanted.retained(replace(view, wall=9001)).names == ("a",)
+
+
+@pytest.mark.parametrize(("drained", "followed"), [(False, "b"), (True, "a")])
+def test_a_standby_that_cascades_from_it_follows_the_leader_meanwhile(drained, followed):
+    tags = Tags(replicatefrom="b")
+    cascading = Member("c", state="running", tags=tags)
+    cluster = CLUSTER._replace(members=(Member("a"), Member("b", state="running", drained=drained), cascading))
+    view = view_of("c", cluster)
+    assert upstream.target(replace(view, host=replace(view.host, tags=tags))).name == followed
+    assert wanted.expected_active(view_of("a", cluster), cascading, leading=True) is drained
