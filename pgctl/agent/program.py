@@ -95,7 +95,9 @@ def main(words: list[str] | None = None) -> int:
             return ExitCode.DONE
         if chosen.instead_of:
             unit = units.read(chosen.instead_of)
-            environment = {**units.variables(unit), **environment} if chosen.validate_config else environment
+            if chosen.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
+                units.check_readable(unit)
+                environment = {**units.variables(unit), **environment}
             chosen.file = units.patronis_file(unit, environment)
         if chosen.validate_config:
             return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)

@@ -5,8 +5,10 @@ Source: systemd.unit(5), systemd.service(5), systemd.exec(5).
 """
 
 import os
+import pwd
 import re
 import shlex
+import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from glob import escape, glob
@@ -28,6 +30,10 @@ _PLACES = (
 """A file hides those of the same name in the later places."""
 _RUNNING = "/run/systemd/units/invocation:"
 """systemd keeps a link with this prefix for each unit that is active."""
+_LET_READ = (
+    "Let the unit's user read it, and keep secrets in an EnvironmentFile. "
+    f"Or use a copy of the drop-in {DROP_IN}, with the configuration's path in place of `{INSTEAD_OF} %n`."
+)
 
 
 class Unit(NamedTuple):
@@ -38,6 +44,7 @@ class Unit(NamedTuple):
     """The settings of its section [Service], followed by those of its drop-ins."""
     is_enabled: bool = False
     is_running: bool = False
+    files: tuple[str, ...] = ()
 
     def values(self, setting: str) -> list[str]:
         """Returns the values of a setting that count. An empty one resets the list."""
@@ -82,11 +89,14 @@ def read(name: str, root: str = "") -> Unit:
         for setting, value in _service_section(path)
     )
     is_enabled = any(map(os.path.islink, glob(f"{escape(root)}{_PLACES[0]}/*.wants/{escape(name)}.service")))
-    return Unit(name, lines, is_enabled, os.path.lexists(f"{root}{_RUNNING}{name}.service"))
+    return Unit(name, lines, is_enabled, os.path.lexists(f"{root}{_RUNNING}{name}.service"), paths)
 
 
 def _service_section(path: str) -> Iterator[tuple[str, str]]:
-    with explained(f"cannot read {path}", kind=ConfigError), open(path, encoding="utf-8-sig", errors="replace") as file:
+    with (
+        explained(f"cannot read {path}", hint=_LET_READ, kind=ConfigError),
+        open(path, encoding="utf-8-sig", errors="replace") as file,
+    ):
         text = "\n".join(line for line in map(str.strip, file) if not line.startswith(("#", ";")))
     section = ""
     for line in text.replace("\\\n", " ").split("\n"):
@@ -95,6 +105,20 @@ def _service_section(path: str) -> Iterator[tuple[str, str]]:
             section = line
         elif equals and section == "[Service]":
             yield setting.strip(), value.strip()
+
+
+def check_readable(unit: Unit) -> None:
+    """Raises ConfigError if the modes of the unit's files keep its own user out, as whom the agent reads them."""
+    try:
+        user = pwd.getpwnam(unit.value("User") or "root")
+    except KeyError:
+        return
+    groups = os.getgrouplist(user.pw_name, user.pw_gid)
+    for path in unit.files:
+        status = os.stat(path)
+        bit = stat.S_IRGRP if status.st_gid in groups else stat.S_IROTH
+        if user.pw_uid not in (0, status.st_uid) and not status.st_mode & bit:
+            raise ConfigError(f"the user {user.pw_name} cannot read {path}", hint=_LET_READ)
 
 
 def variables(unit: Unit, root: str = "") -> dict[str, str]:

@@ -64,6 +64,15 @@ def test_a_unit_that_hides_its_file_is_an_error_and_no_guess(tmp_path, content):
     assert units.by_configuration(root) == {}
 
 
+def test_a_unit_that_its_own_user_cannot_read_is_found_before_the_move(tmp_path):
+    unit = units.read("patroni", write(tmp_path, {f"{ETC}/patroni.service": service("User=daemon")}))
+    (tmp_path / ETC / "patroni.service").chmod(0o644)
+    units.check_readable(unit)
+    (tmp_path / ETC / "patroni.service").chmod(0o640)
+    with pytest.raises(ConfigError, match="the user daemon cannot read"):
+        units.check_readable(unit)
+
+
 def test_an_instance_gets_the_drop_ins_of_its_template_in_the_order_of_their_names(tmp_path):
     drop_ins = {
         f"{ETC}/patroni@.service.d/pgctl.conf": DROP_IN,
