@@ -112,13 +112,17 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
         ]
     # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
     old = {event.timeline for event in cluster.journal.events if event.what in LEADER_CHANGES}
+    # In maintenance mode an agent takes over a running primary, which Patroni may have promoted and recorded long ago.
+    last = timeline if view.settings.pause and not promotions else timeline - 1
     missed = [
         Event(
             line.timestamp, "lead", line.leader, "", line.leader, line.timeline + 1, why="according to the timeline history"
         )
         for line in cluster.history.lines
-        if line.timestamp and line.leader and seen.timeline < line.timeline + 1 < timeline and line.timeline + 1 not in old
+        if line.timestamp and line.leader and seen.timeline < line.timeline + 1 <= last and line.timeline + 1 not in old
     ]
+    if missed and (missed[-1].timeline, missed[-1].target) == (timeline, view.me):
+        return missed
     if promotions:
         return [*missed, _until_open(view, promotions[0])]
     standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
@@ -172,6 +176,8 @@ def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
 
 def _members(view: View, cluster: Cluster) -> list[Event]:
     now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.journal.reported.members.keys()
+    if not cluster.journal.known and all(event.what != "bootstrap" for event in view.recall(OwnEvents).recent_events):
+        return []  # the members were there before the event history began
     came = [Event(own_events.stamp(view), "joined", name) for name in sorted(now - seen)]
     return came + [Event(own_events.stamp(view), "gone", name) for name in sorted(seen - now)]
 

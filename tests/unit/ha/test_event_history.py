@@ -145,7 +145,7 @@ def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
 
 def test_a_cluster_met_on_the_way_begins_a_journal_that_invents_nothing() -> None:
     found = written(view(timeline=7, known=Journal(), config={"ttl": 30}))
-    assert [event.what for event in found.events] == ["recorded", "joined", "joined"]
+    assert [event.what for event in found.events] == ["recorded"]
     assert found.reported == Reported("b", 7, False, event_history.digest({"ttl": 30}), {"a": "", "b": ""})
 
 
@@ -156,6 +156,9 @@ def test_leaders_that_kept_no_journal_are_told_from_the_timeline_history() -> No
     )
     found = news(view(timeline=3, history=History(lines, True)))
     assert [(event.what, event.target, event.timeline) for event in found] == [("lead", "c", 2), ("failover", "b", 3)]
+    taken_over = news(view(timeline=3, history=History(lines, True), pause=True))
+    assert [(event.what, event.at) for event in taken_over[:2]] == [("lead", line.timestamp) for line in lines]
+    assert "failover" not in [event.what for event in taken_over]
 
 
 def test_a_cluster_that_was_demoted_does_not_tell_its_earlier_promotions_again() -> None:
