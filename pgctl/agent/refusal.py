@@ -1,5 +1,6 @@
 """Records in the event history why an agent does not start, since it has no API that the verdict could ask."""
 
+import os
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from datetime import UTC, datetime
@@ -7,14 +8,15 @@ from functools import partial
 
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
+from pgctl.agent.system import data_dir_lock
 from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import View
-from pgctl.model import events
+from pgctl.model import addresses, events
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
-from pgctl.primitives import quoting
+from pgctl.primitives import net, quoting
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
@@ -25,7 +27,10 @@ _RUNS_AFTER = 10.0
 
 
 def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) -> None:
-    """Records the error, if enough of the configuration can be read to find the cluster."""
+    """Records the error, if enough of the configuration can be read to find the cluster.
+
+    It records nothing while the member's agent runs: then somebody has started a second one.
+    """
     with suppress(PgctlError):
         configuration = local.read(path, environment, only_for_dcs=True)
         clock = SystemClock()
@@ -33,7 +38,18 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
         failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
         with closing(factory.open_store(configuration.store, clock)) as opened:
             store = ClusterStore(opened, configuration.agent.scope)
-            _append(store, store.read(budget=_WITHIN), clock, configuration.agent.name, failure)
+            cluster = store.read(budget=_WITHIN)
+            if not _has_agent(cluster, configuration.agent.name, configuration.postgres.data_dir):
+                _append(store, cluster, clock, configuration.agent.name, failure)
+
+
+def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
+    """Returns whether another process is the member's agent. Its key alone outlives an agent, and proves nothing."""
+    if data_dir and data_dir_lock.agent_of(data_dir) not in (0, os.getpid()):
+        return True
+    member = cluster.member(name)
+    api = addresses.host_port(member.api_url or "") if member is not None else None
+    return api is not None and net.accepts(*api, _WITHIN)
 
 
 def task(services: SharedServices) -> Task:

@@ -1,6 +1,7 @@
 """An agent that does not start says why in the event history."""
 
 import json
+import socket
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import events
+from pgctl.model.member import Member
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 from tests.unit.agent import site
@@ -36,3 +38,21 @@ def test_a_refusal_is_recorded_once_and_ends_when_the_agent_runs(tmp_path):
         published = SimpleNamespace(last_cluster=readings[1])
         refusal.task(SimpleNamespace(name="b", store=store, clock=SystemClock(), published_state=published)).work()
         assert events.refusal(store.read(budget=PATIENCE).journal, "b") is None
+
+
+@pytest.mark.parametrize("agent_runs", [True, False])
+def test_a_second_agent_records_no_refusal_of_the_member(tmp_path, agent_runs):
+    path = tmp_path / "pgctl.yaml"
+    document = {"scope": "prod", "name": "b", "sqlite": {"path": f"{tmp_path}/dcs"}, "postgresql": {"listen": "h:x"}}
+    path.write_text(json.dumps(document))
+    section = local.read(str(path), {}, only_for_dcs=True).store
+    with closing(factory.open_store(section, SystemClock())) as opened, socket.socket() as api:
+        api.bind(("127.0.0.1", 0))
+        if agent_runs:
+            api.listen()
+        store = ClusterStore(opened, "prod")
+        store.write_journal(site.journal("a", "a", "b"), expect=0, budget=PATIENCE)
+        store.write_member(Member("b", api_url=f"http://127.0.0.1:{api.getsockname()[1]}/patroni"), ttl=600, budget=PATIENCE)
+        with pytest.raises(ConfigError):
+            program.run(str(path), {})
+        assert (events.refusal(store.read(budget=PATIENCE).journal, "b") is None) is agent_runs
