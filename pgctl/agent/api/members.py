@@ -36,6 +36,8 @@ class Heard(NamedTuple):
     refused_since: Instant | None = None
     primary: bool = False
     """One of them seems to be a primary."""
+    seen_lost: frozenset[str] = frozenset()
+    """These have been polled since before they became unreachable. The others may have been so before `silent_since`."""
 
 
 NO_ANSWERS = Heard()
@@ -64,10 +66,13 @@ class Members:
         statuses = {status.name: replace(status, live=True) for status in answers}
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
         known = last if began - last.at < _WATCHED else NO_ANSWERS
-        since = {name: last.silent_since.get(name, known.at if name in known.statuses else began) for name in silent}
+        # A member may have come back and gone again while nobody asked.
+        answered_last = {name for name in silent if answered(known.statuses.get(name))}
+        since = {name: known.silent_since.get(name, known.at if name in answered_last else began) for name in silent}
+        seen_lost = frozenset(name for name in silent if name in answered_last or name in known.seen_lost)
         servers = listening(self._client, cluster.members, answers)
         primary = cluster.leader_name in servers or any(status.primary for status in answers)
-        heard = Heard(self._clock.now(), statuses, since, servers, primary=primary)
+        heard = Heard(self._clock.now(), statuses, since, servers, primary=primary, seen_lost=seen_lost)
         return heard if heard.primary else heard._replace(refused_since=known.at if known.primary else last.refused_since)
 
 

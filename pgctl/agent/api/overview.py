@@ -21,6 +21,7 @@ from pgctl.model.events import Reported
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import MemberPicture, Picture
+from pgctl.model.values import json_values
 from pgctl.model.values.dcs_servers import NOT_REPLICATED
 from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
@@ -111,6 +112,11 @@ def overview(
     def date(at: Instant) -> str:
         return datetime.fromtimestamp(wall - (now - at), UTC).isoformat(timespec="seconds")
 
+    writes: Document = {"work": found.work, "why": found.why}
+    if since is not None:
+        leader = last_leader(snapshot)
+        was_watched = heard.refused_since is not None or leader == snapshot.view.me or leader in heard.seen_lost
+        writes |= {"since": date(since), **({} if was_watched else {"at_least": True})}
     explained = api_status.explain(snapshot, now)
     document: Document = {
         "scope": snapshot.scope,
@@ -118,7 +124,7 @@ def overview(
         "unit": snapshot.view.host.unit or agent_advice.AGENT,
         "may": may,
         "verdict": judge.document(verdict),
-        "writes": {"work": found.work, "why": found.why, **({"since": date(since)} if since is not None else {})},
+        "writes": writes,
         "leader": last_leader(snapshot) or None,
         "leads": cluster is not None and cluster.leader is not None,
         "store_read": known.cluster is not None,
@@ -141,7 +147,7 @@ def overview(
     document["takeover"] = _takeover(cluster, heard, known, now)
     listed = {str(each["name"]): each for each in _mappings(stored["members"])}
     document["members"] = [
-        _member(listed.get(name, {"name": name}), shown, statuses.get(name), heard, now)
+        _member(listed.get(name, {"name": name}), shown, statuses.get(name)) | _silence(known, heard, name, now)
         for name, shown in sorted(picture.members.items())
     ]
     document["problems"] = _problems(picture.cluster, heard, statuses, _member_problems(picture))
@@ -168,18 +174,14 @@ def _takeover(cluster: Cluster, heard: Heard, known: Reading, now: Instant) -> D
     return found
 
 
-def _member(
-    listed: Mapping[str, object], shown: MemberPicture, status: PeerStatus | None, heard: Heard, now: Instant
-) -> Mapping[str, object]:
+def _member(listed: Mapping[str, object], shown: MemberPicture, status: PeerStatus | None) -> Document:
     """The member's row of `/cluster`, with what the picture and its own answer add."""
-    name = shown.name
     lags = {"lag": shown.lag.receive, "receive_lag": shown.lag.receive, "replay_lag": shown.lag.replay}
     found = dict(listed) | {key: "unknown" for key in lags if key in listed}
     found |= {key: lag for key, lag in lags.items() if lag is not None}
     if status is None or not answered(status):
         why = {"problem": status.problem} if status is not None and status.problem else {}
-        found |= {"state": membership.SILENT, "answers": False, **why}
-        return found | ({"silent_s": round(now - heard.silent_since[name])} if name in heard.silent_since else {})
+        return found | {"state": membership.SILENT, "answers": False, **why}
     if not status.answered:
         return found | {"answers": True, "problem": status.problem}
     found |= member_report.write_fields(status.report, "disk", "wal_kept", "last_backup")
@@ -192,6 +194,22 @@ def _member(
     if status.primary:
         return {key: value for key, value in found.items() if not key.endswith(("lag", "lsn"))}
     return found
+
+
+def _silence(known: Reading, heard: Heard, name: str, now: Instant) -> Document:
+    """Says for how long a member has been unreachable. That may be a lower bound: it is polled only for a client."""
+    if name not in heard.silent_since:
+        return {}
+    seconds = now - heard.silent_since[name]
+    if name in heard.seen_lost:
+        return {"silent_s": round(seconds)}
+    cluster = known.picture.cluster
+    of_member = (event for event in reversed(cluster.journal.events) if event.member == name)
+    last = next((event for event in of_member if event.what in ("joined", "gone")), None)
+    is_gone = last is not None and last.what == "gone" and cluster.member(name) is None
+    if last is not None and is_gone and (gone_at := json_values.timestamp(last.at)[0]):
+        seconds = max(seconds, (known.now - gone_at).total_seconds())
+    return {"silent_s": round(seconds), "silent_at_least": True}
 
 
 def _problems(

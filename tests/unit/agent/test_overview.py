@@ -7,16 +7,19 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from pgctl.agent.api.members import Members
+from pgctl.agent.api import overview as api_overview
+from pgctl.agent.api.members import Heard, Members
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
 from pgctl.model import membership
 from pgctl.model.cluster import Status
+from pgctl.model.events import Event, Journal
 from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
@@ -25,6 +28,7 @@ from pgctl.primitives.units import Instant
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers
 from tests.unit.agent.site import END, GB, LOCAL, Agent, answer, cluster
+from tests.unit.verdict import readings
 
 ACCOUNTS = replace(
     LOCAL,
@@ -113,6 +117,33 @@ def test_a_lost_leader_is_known_at_once_and_writes_ended_when_it_answered_last()
     assert (heard.primary, heard.refused_since, dict(heard.silent_since)) == (False, 1000.0, {"b": 1000.0})
     clock.time += 30
     assert members.hear(reading, "a").refused_since == 1000.0
+
+
+def test_the_time_of_a_loss_is_known_only_if_the_member_was_polled_all_along() -> None:
+    clock, others, reading = FakeClock(), FakeMembers(), cluster("a", "b", "c", leader="a")
+    members = Members(others, clock)
+    others.answers = {"b": answer(reading.member("b"), reading)}
+    members.hear(reading, "a")
+    clock.time += 2
+    others.answers = {}
+    assert members.hear(reading, "a").seen_lost == {"b"}
+    clock.time += 60
+    heard = members.hear(reading, "a")
+    assert not heard.seen_lost and heard.silent_since["b"] == clock.time
+
+
+def test_a_host_that_was_lost_before_the_page_was_opened_has_a_lower_bound(agent: Agent) -> None:
+    site.leader_lost(agent)
+    found = overview(agent)
+    (lost,) = (each for each in found["members"] if not each["answers"])
+    assert lost["silent_at_least"] and found["writes"]["at_least"]
+
+
+def test_a_member_has_been_unreachable_at_least_since_it_left_the_dcs() -> None:
+    gone = Event((readings.NOW - timedelta(seconds=47)).isoformat(), "gone", "c")
+    known = readings.read(cluster("a", "b", leader="a", journal=Journal((gone,))))
+    heard = Heard(silent_since={"c": Instant(998)})
+    assert api_overview._silence(known, heard, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
 
 
 def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:

@@ -11,8 +11,8 @@ function verdict() {
     return {level: leads ? worst() : "bad", text, facts}
   }
   if (writes.work) return {level: worst(), text: "Writes: yes", facts: [sentence(writes.why), leading(), takeover(), ...subjects()]}
-  const since = writes.since ? `, since ${clock(writes.since)}` : ""
-  const why = writes.since ? `For ${span(ago(writes.since))}: ${writes.why}.` : sentence(writes.why)
+  const since = writes.since ? `, since ${clock(writes.since)}${writes.at_least ? " or earlier" : ""}` : ""
+  const why = writes.since ? `For ${writes.at_least ? "at least " : ""}${span(ago(writes.since))}: ${writes.why}.` : sentence(writes.why)
   const before = leader && !leads && `${leader} was the last leader.`
   return {level: "bad", text: `Writes: no${since}`, facts: [why, [before, takeover()].filter(Boolean).join(" "), ...subjects()]}
 }

@@ -126,7 +126,8 @@ function memberRow(member, most) {
   const seconds = past.at(-1)?.[2]
   const free = Object.entries(disk ?? {}).map(([what, room]) =>
     make("span", {}, bytes(room.free), make("small", {}, `of ${bytes(room.total)}${what === "data" ? "" : `, ${what}`}`)))
-  const told = answers ? state || "unknown" : `unreachable${silent ? ` for ${span(silent)}` : ""}`
+  const lasted = silent ? ` for ${member.silent_at_least ? "at least " : ""}${span(silent)}` : ""
+  const told = answers ? state || "unknown" : `unreachable${lasted}`
   const job = [role && role[0].toUpperCase() + role.slice(1).replaceAll("_", " "),
     timeline && `timeline ${timeline}`, waits && "restart pending"].filter(Boolean).join(", ")
   const backedUp = backup === null ? "none" : `${span(ago(new Date((backup ?? 0) * 1000).toISOString()))} ago`
