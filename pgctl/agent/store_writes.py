@@ -95,9 +95,20 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
     own = services.server.timeline_history(request.timeline) if request.timeline > 1 else TimelineHistory(1, ())
     if own is None:
         return Answer(reason="the server has no history file yet")
-    stamp = datetime.fromtimestamp(services.clock.wall(), UTC).isoformat()
+    stamp = _time_of_promotion(services, request.timeline)
     lines = history.updated_history(request.stored, own, services.name, stamp, request.limit)
     return written(lambda: services.store.write_history(lines, budget=budget))
+
+
+def _time_of_promotion(services: Services, timeline: int) -> str:
+    """Returns when the timeline began to serve, or "" if that is unknown. It is long ago if the DCS is new.
+
+    An upgrade writes the history file in advance, while the former timeline still serves.
+    """
+    cluster = services.published_state.last_cluster
+    has_upgrade = cluster is not None and bool(cluster.upgrade.to)
+    began = services.clock.wall() if has_upgrade else services.server.timeline_began(timeline)
+    return "" if began is None else datetime.fromtimestamp(began, UTC).isoformat()
 
 
 def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -> Answer:

@@ -217,6 +217,9 @@ class LocalServer:
             raise ServerError("the server does not answer")
         return positions
 
+    def timeline_began(self, timeline: int) -> float | None:
+        return self.node.clock.wall()  # simulated files have no times
+
     def timeline_history(self, timeline: int) -> TimelineHistory | None:
         return self.node.server.history() if timeline == self.node.server.timeline else None
 

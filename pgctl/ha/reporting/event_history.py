@@ -55,7 +55,10 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
 def completed(view: View, cluster: Cluster, settings: str) -> Journal:
     """The event history with all events that it lacks; `settings` is the digest of the present ones."""
     before = cluster.journal
-    news = [*_leadership(view, cluster), *_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
+    news = _leadership(view, cluster)
+    # If the event history begins later than the cluster, it is unknown since when the rest has been so.
+    if not any(event.what == "recorded" for event in news):
+        news += [*_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
     news += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
     known = tuple(sorted((*_with_waits(view, before.events), *news), key=lambda event: event.at))
@@ -176,8 +179,6 @@ def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
 
 def _members(view: View, cluster: Cluster) -> list[Event]:
     now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.journal.reported.members.keys()
-    if not cluster.journal.known and all(event.what != "bootstrap" for event in view.recall(OwnEvents).recent_events):
-        return []  # the members were there before the event history began
     came = [Event(own_events.stamp(view), "joined", name) for name in sorted(now - seen)]
     return came + [Event(own_events.stamp(view), "gone", name) for name in sorted(seen - now)]
 

@@ -155,6 +155,10 @@ class Server:
         """The local history file of `timeline`; None when there is none (timeline 1 never has one)."""
         return timeline_histories.local(self._instance, timeline)
 
+    def timeline_began(self, timeline: int) -> float | None:
+        """When this server opened or got `timeline`, in seconds since 1970; None if that is unknown."""
+        return timeline_histories.written_at(self._instance, timeline)
+
     def is_running(self) -> bool:
         """Whether there is a postmaster. Asks it nothing; any thread may call this."""
         return postmasters.find(self._instance) is not None

@@ -19,6 +19,13 @@ def local(instance: Instance, timeline: int) -> TimelineHistory | None:
     return timelines.parse(timeline, text) if text is not None else None
 
 
+def written_at(instance: Instance, timeline: int) -> float | None:
+    """Returns when the local history file was written, in seconds since 1970. On a primary, its promotion did that."""
+    with suppress(OSError):
+        return (instance.wal_dir / f"{timeline:08X}.history").stat().st_mtime
+    return None
+
+
 def of(instance: Instance, timeline: int) -> TimelineHistory | None:
     """Reads the local history file; an unreadable one counts as missing. Timeline 1 has none, and no ancestors."""
     with suppress(ServerError):

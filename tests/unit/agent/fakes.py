@@ -210,6 +210,7 @@ class FakeServer(Server):
         self.holds: dict[str, threading.Event] = {}
         self.reason = ""
         self.history: TimelineHistory | None = None
+        self.promoted_at: float | None = 1e9
         self.lost = None
         self.holdups: tuple[str, ...] = ()
         self.control = ControlData("shut down", "7000000000000000001", Lsn(1000), 1)
@@ -293,6 +294,9 @@ class FakeServer(Server):
 
     def set_dynamic_section(self, document: Any) -> None:
         self.calls.append("set_dynamic_section")
+
+    def timeline_began(self, timeline: int) -> float | None:
+        return self.promoted_at
 
     def timeline_history(self, timeline: int) -> TimelineHistory | None:
         return self.history

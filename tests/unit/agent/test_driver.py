@@ -289,10 +289,10 @@ def test_a_history_that_cannot_be_asked_is_none(agent: FakeAgent) -> None:
     assert agent.driver.perform(ReadUpstreamHistory(Upstream("b", "192.0.2.1", 5432))) is None
 
 
-def test_history_is_written_from_the_servers_own(agent: FakeAgent) -> None:
+def test_history_is_written_from_the_servers_own_with_the_time_of_the_promotion(agent: FakeAgent) -> None:
     agent.server.history = TimelineHistory(2, (Switch(1, Lsn(100), "no recovery target specified"),))
     assert agent.driver.perform(WriteHistory(2, History())) == APPLIED
-    assert agent.shared_store.values()["history"].startswith('[[1,100,"no recovery target specified","20')
+    assert agent.shared_store.values()["history"].startswith('[[1,100,"no recovery target specified","2001-09-09T01:46:40')
     assert agent.shared_store.values()["history"].endswith(',"a"]]')
 
 

@@ -149,6 +149,11 @@ def test_a_cluster_met_on_the_way_begins_a_journal_that_invents_nothing() -> Non
     assert found.reported == Reported("b", 7, False, event_history.digest({"ttl": 30}), {"a": "", "b": ""})
 
 
+def test_a_pause_that_was_met_on_the_way_gets_no_time() -> None:
+    found = written(view(known=Journal(), settings=Settings(pause=True)))
+    assert [event.what for event in found.events] == ["recorded"] and found.reported.pause
+
+
 def test_leaders_that_kept_no_journal_are_told_from_the_timeline_history() -> None:
     lines = (
         HistoryLine(1, Lsn(5), "", "2023-11-14T22:05:00+00:00", "c"),
