@@ -1,11 +1,9 @@
 """A cluster of two members that run Patroni, simulated or real, as the command line can see and ask it."""
 
 import json
-import os
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import patch
 
@@ -25,15 +23,6 @@ from tests.sim.world import World
 SETTINGS = {"ttl": 1200, "loop_wait": 1, "retry_timeout": 30}
 Answers = list[tuple[int, str]]
 """It is empty until the status and the text of the answer have come."""
-
-_POSTGRES = """#!/bin/sh
-case "$*" in -D*--config-file*)
-    while [ -e "$2.held" ]; do sleep 0.1; done
-    [ ! -e "$2.fails" ] || exit 1
-esac
-exec {postgres} "$@"
-"""
-"""Files beside the data directory hold the start of its server up, or let it fail."""
 
 
 class _Lab:
@@ -56,16 +45,8 @@ class _Lab:
 class RealLab(_Lab):
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         cluster = PatroniCluster(str(directory / "cluster"), (PATRONI, PATRONI), SETTINGS)
-        programs = directory / "bin"
-        programs.mkdir()
-        for program in Path(cluster.plan.bin_dir).iterdir():
-            if program.name == "postgres":
-                (programs / program.name).write_text(_POSTGRES.format(postgres=program))
-                (programs / program.name).chmod(0o755)
-            else:
-                os.symlink(program, programs / program.name)
+        cluster.gate_starts()
         for name in cluster.names:
-            edit(cluster.plan, name, lambda document: section(document, "postgresql").update(bin_dir=str(programs)))
             edit(cluster.plan, name, lambda document: section(document, "restapi").pop("authentication", None))
         self._threads = stack.enter_context(ThreadPoolExecutor())
         self._cluster = stack.enter_context(cluster.running())
@@ -88,29 +69,16 @@ class RealLab(_Lab):
         self._cluster.wait(what, holds)
 
     def has_no_cycle(self, member: str, seconds: float) -> bool:
-        """Lets so much time pass. Each cycle reads the DCS."""
-        seen = self.status(member)["dcs_last_seen"]
-        time.sleep(seconds)
-        return self.status(member)["dcs_last_seen"] == seen
+        return self._cluster.has_no_cycle(member, seconds)
 
     def held_before_stop(self, member: str):
         return self._cluster.slow_checkpoint(member)
 
     def held_in_start(self, member: str):
-        return self._marked(member, "held")
+        return self._cluster.held_in_start(member)
 
     def unable_to_start(self, member: str):
-        return self._marked(member, "fails")
-
-    @contextmanager
-    def _marked(self, member: str, suffix: str) -> Iterator[None]:
-        plan = self._cluster.plan
-        mark = Path(f"{plan.data_dir(plan.node(member))}.{suffix}")
-        mark.touch()
-        try:
-            yield
-        finally:
-            mark.unlink()
+        return self._cluster.unable_to_start(member)
 
 
 class ModelLab(_Lab):

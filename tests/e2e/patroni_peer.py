@@ -9,7 +9,9 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, Self
 
@@ -34,6 +36,15 @@ SETTINGS: Mapping[str, object] = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
 """As quick as Patroni allows: it takes no ttl below 20 and no retry_timeout below 3."""
 
 START = 120.0
+
+_POSTGRES = """#!/bin/sh
+case "$*" in -D*--config-file*)
+    while [ -e "$2.held" ]; do sleep 0.1; done
+    [ ! -e "$2.fails" ] || exit 1
+esac
+exec {postgres} "$@"
+"""
+"""Files beside the data directory hold the start of its server up, or let it fail."""
 
 
 def program() -> str:
@@ -207,3 +218,37 @@ class PatroniCluster(MixedCluster):
         document["ctl"].update(of_client)
         del document["restapi"]
         Path(self.plan.ctl_file).write_text(yaml.safe_dump(document))
+
+    def has_no_cycle(self, name: str, seconds: float) -> bool:
+        """Lets so much time pass. Each cycle reads the DCS."""
+        seen = self.api_document(name, "/patroni")["dcs_last_seen"]
+        time.sleep(seconds)
+        return self.api_document(name, "/patroni")["dcs_last_seen"] == seen
+
+    def gate_starts(self) -> None:
+        """Gives the members a `postgres` whose starts the next two methods control. Call it before the start."""
+        programs = Path(self.plan.path("bin"))
+        programs.mkdir()
+        for original in Path(self.plan.bin_dir).iterdir():
+            if original.name == "postgres":
+                (programs / original.name).write_text(_POSTGRES.format(postgres=original))
+                (programs / original.name).chmod(0o755)
+            else:
+                (programs / original.name).symlink_to(original)
+        for name in self.names:
+            edit(self.plan, name, lambda document: section(document, "postgresql").update(bin_dir=str(programs)))
+
+    def held_in_start(self, name: str) -> AbstractContextManager[None]:
+        return self._marked(name, "held")
+
+    def unable_to_start(self, name: str) -> AbstractContextManager[None]:
+        return self._marked(name, "fails")
+
+    @contextmanager
+    def _marked(self, name: str, suffix: str) -> Iterator[None]:
+        mark = Path(f"{self.plan.data_dir(self.plan.node(name))}.{suffix}")
+        mark.touch()
+        try:
+            yield
+        finally:
+            mark.unlink()
