@@ -56,6 +56,8 @@ def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Finding:
         if member.state == State.RUNNING and (error := _failure(cluster, reading, member.name))
     ]
     remedy = next((error.hint for error in failed if error.hint), None) or _without_leader(cluster, reading)
+    if not (cluster.members or reading.listening or any(answer.answered for answer in reading.answers)):
+        remedy = f"{remedy.rstrip('.')}. If the cluster is retired, `{reading.command('remove')}` deletes its keys"
     return Finding(problem, _seen(cluster, reading, ""), remedy, cause=error_messages.show(failed, reading.now))
 
 

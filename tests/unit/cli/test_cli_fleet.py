@@ -146,6 +146,19 @@ def test_cron_is_silent_about_an_excluded_cluster(pending, monkeypatch):
     assert {each.partition("/")[0] for each in pending[0].restarted} == {"app-1"}
 
 
+def test_the_advice_for_a_cluster_without_any_member_is_remove(fleet):
+    first = fleet[0]
+    first.store.delete("leader", budget=BUDGET)
+    assert "pgctl remove" not in first.run("status", "app-1").output
+    first.die()
+    for agent in first.agents.values():
+        agent.close()
+    for words in (("status", "app-1"), ("doctor", "app-1"), CRON):
+        assert "is retired, `pgctl remove app-1` deletes its keys" in " ".join(first.run(*words).output.split())
+    assert first.run("remove", "app-1", "--yes").exit_code == 0
+    assert first.run("status", "--all").exit_code == first.run(*CRON).exit_code == 0
+
+
 def test_a_mistyped_exclusion_is_noticed(pending):
     first = pending[0]
     for name in ("shopp", ""):
