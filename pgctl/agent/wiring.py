@@ -314,11 +314,14 @@ class Agent:
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
         try:
             with closing(factory.open_store(fresh.store, self.services.clock)) as trial:
-                trial.snapshot(budget=Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6)))
+                budget = Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6))
+                trial.snapshot(budget=budget)
+                if fresh.store != last:
+                    trial.check_members_rights(fresh.agent.name, budget=budget)
             if self.services.store.log_in_with(this_host.member_section(fresh)) or fresh.store == last:
                 return fresh.store, ()
-        except (StoreUnreachable, ConfigError) as error:
-            return last, (f"{kind}: the DCS cannot be read with it ({error}); correct that, and reload again",)
+        except (StoreUnreachable, OutcomeUnknown, ConfigError) as error:
+            return last, (f"{kind}: the DCS cannot be used with it ({error}); correct that, and reload again",)
         return last, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _read_at_start(self) -> Cluster | None:

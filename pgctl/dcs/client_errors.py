@@ -40,6 +40,13 @@ def outcome_of_status(status: int) -> RequestOutcome:
     return RequestOutcome.REFUSED if 400 <= status < 500 and status not in (408, 499) else RequestOutcome.UNKNOWN
 
 
+def denial(store: str, text: str, hint: str, outcome: RequestOutcome = RequestOutcome.REFUSED) -> Refusal:
+    """Returns the error for a login that is wrong, or lacks a right."""
+    error = Refusal(store, text, outcome, hint)
+    error.is_denial = True
+    return error
+
+
 def error_for(store: str, text: str, outcome: RequestOutcome, hint: str = "") -> NotSent | NoReply | Refusal:
     """Returns the error that tells `Endpoints` whether to send the request again."""
     if outcome is RequestOutcome.NOT_DONE:

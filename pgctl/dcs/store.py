@@ -65,6 +65,9 @@ Listener = Callable[[frozenset[str]], None]
 ABSENT = Revision(0)
 """Expect the key not to exist."""
 
+UNREACHED = Revision(2**62)
+"""No key is at this revision."""
+
 NO_GUARD: Mapping[str, Revision] = MappingProxyType({})
 
 COMPARISON_FAILED = Rejected("what was read has changed since")
@@ -201,6 +204,10 @@ class Store(ABC):
     def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
         """Those of these members that the platform has removed on purpose."""
         return frozenset()
+
+    def check_members_rights(self, member: str, *, budget: Seconds) -> None:
+        """Raises StoreUnreachable if the DCS says that this login could not do that member's writes. Changes nothing."""
+        return
 
     def log_in_with(self, section: StoreSection) -> bool:
         """Uses the credentials and certificates of `section`, for the same DCS, from the next request on.

@@ -96,6 +96,8 @@ class StoreUnreachable(PgctlError):
     """The DCS did not answer, or refused for a reason of its own; a write was certainly not applied."""
 
     exit_code = ExitCode.DCS_UNREACHABLE
+    is_denial = False
+    """The DCS has answered that this login is wrong, or lacks a right. So it may well serve others."""
 
 
 class OutcomeUnknown(PgctlError):

@@ -306,6 +306,12 @@ class Cluster:
         for key in self._raw().snapshot(budget=Seconds(5)).items:
             self.raw_delete(key)
 
+    def reopen_store(self) -> None:
+        """The next access reads the plan's options of the store, and their files, again."""
+        self._raw().close()
+        self._store = None
+        self._state = None
+
     def _raw(self) -> Store:
         if self._store is None:
             ((kind, options),) = plans.store_section(self.plan).items()

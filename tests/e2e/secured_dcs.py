@@ -17,6 +17,7 @@ from tests.e2e.served import Outside
 _USER = "patroni"
 _PASSWORD = "secret"
 _V3_KEYS = {"permType": "READWRITE", "key": services.text("/service/"), "range_end": services.text("/service0")}
+MEMBERS_POLICY = PATRONI_POLICY + 'node "pgctl-sessions" { policy = "write" } service_prefix "" { policy = "write" }'
 _ETCD_SETUP = {
     "etcd3": (
         ("/v3/auth/user/add", {"name": "root", "password": _PASSWORD}),
@@ -85,3 +86,46 @@ def _require_login(url: str, kind: str, client: Mapping[str, object]) -> None:
         for path, document in _ETCD_SETUP[kind]:
             answer = http.request(method, url + path, body=json.dumps(document).encode(), headers=headers, timeout=patience)
             assert answer.status < 300, answer.body
+
+
+def ask_as_root(dcs: Outside, method: str, path: str, document: object = None) -> None:
+    """Sends one request to an etcd of `secured`, as its administrator."""
+    patience = Seconds(services.PATIENCE)
+    with closing(Http(Tls(*(str(dcs.options[name]) for name in ("cacert", "cert", "key"))))) as http:
+        authorization = "Basic " + base64.b64encode(f"root:{_PASSWORD}".encode()).decode()
+        if dcs.kind == "etcd3":
+            login = json.dumps({"name": "root", "password": _PASSWORD}).encode()
+            session = http.request("POST", f"{dcs.server.url}/v3/auth/authenticate", body=login, timeout=patience)
+            authorization = json.loads(session.body)["token"]
+        body = None if document is None else json.dumps(document).encode()
+        headers = {"authorization": authorization}
+        answer = http.request(method, dcs.server.url + path, body=body, headers=headers, timeout=patience)
+        assert answer.status < 300, answer.body
+
+
+def add_login(dcs: Outside, name: str, *, may_write: bool) -> dict[str, str]:
+    """Returns the options of another login to an etcd or Consul of `secured`."""
+    if dcs.kind == "consul":
+        rules = MEMBERS_POLICY if may_write else 'key_prefix "service/" { policy = "read" }'
+        return {"token": token(dcs.server, rules)}
+    if dcs.kind == "etcd3":
+        right = _V3_KEYS | {"permType": "READWRITE" if may_write else "READ"}
+        ask_as_root(dcs, "POST", "/v3/auth/role/add", {"name": name})
+        ask_as_root(dcs, "POST", "/v3/auth/role/grant", {"name": name, "perm": right})
+        ask_as_root(dcs, "POST", "/v3/auth/user/add", {"name": name, "password": _PASSWORD})
+        ask_as_root(dcs, "POST", "/v3/auth/user/grant", {"user": name, "role": name})
+    else:
+        rights = {"read": ["/service*"], "write": ["/service*"] if may_write else []}
+        ask_as_root(dcs, "PUT", f"/v2/auth/roles/{name}", {"role": name, "permissions": {"kv": rights}})
+        ask_as_root(dcs, "PUT", f"/v2/auth/users/{name}", {"user": name, "password": _PASSWORD, "roles": [name]})
+    return {"username": name, "password": _PASSWORD}
+
+
+def revoke(dcs: Outside, login: Mapping[str, object]) -> None:
+    if dcs.kind == "consul":
+        accessor = dcs.server.ask("GET", "/v1/acl/token/self", token=login["token"])["AccessorID"]
+        dcs.server.ask("DELETE", f"/v1/acl/token/{accessor}")
+    elif dcs.kind == "etcd3":
+        ask_as_root(dcs, "POST", "/v3/auth/user/delete", {"name": login["username"]})
+    else:
+        ask_as_root(dcs, "DELETE", f"/v2/auth/users/{login['username']}")

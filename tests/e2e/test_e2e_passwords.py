@@ -76,3 +76,6 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
     assert writer.failed == 0
     assert {name: pair.server(name) for name in pair.names} == servers
     assert "does not tell its state" not in pair.log("pg1") + pair.log("pg2")
+
+    pair.diverge(leader)  # so that the failover is followed by a rewind
+    pair.heal()

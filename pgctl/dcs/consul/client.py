@@ -53,6 +53,10 @@ class ConsulClient:
         self._endpoints = Endpoints("Consul", [access.url], clock)
         self._closed = False
 
+    @property
+    def token(self) -> str:
+        return self._access.token
+
     def log_in_with(self, access: ConsulOptions) -> None:
         """Uses this token and these certificates from the next request on. Raises ConfigError for unusable TLS files."""
         last, self._http = self._http, Http(access.tls, clock=self._clock)
@@ -89,6 +93,8 @@ class ConsulClient:
         answer: Revision | tuple[str, ...] = self._ask(lambda agent: _transaction(agent, operations), end, repeatable=False)
         if isinstance(answer, tuple) and any(reason.startswith("invalid session") for reason in answer):
             raise LeaseGone("Consul", answer[0])
+        if isinstance(answer, tuple) and (denial := messages.denial("; ".join(dict.fromkeys(answer)))):
+            raise denial  # Consul reports a missing right as it does a failed comparison
         return answer
 
     def register_node(self, name: str, *, end: Instant) -> None:

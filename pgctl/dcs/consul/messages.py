@@ -25,7 +25,8 @@ _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, 
 _FORWARDED = re.compile(r"^(?:rpc error making call: )+")
 """Each agent that forwards a request, such as a client agent to a server, puts this before the server's error."""
 _DENIED = ("permission denied", "missing node registration")
-_REFUSED = (*_DENIED, "acl not found", "unknown token", "rpc rate limit exceeded")
+_UNKNOWN_TOKEN = ("acl not found", "unknown token")
+_REFUSED = (*_DENIED, *_UNKNOWN_TOKEN, "rpc rate limit exceeded")
 _NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
 """Errors that Consul returns before it proposes anything to its log. After any other status 500 it may have."""
 
@@ -127,8 +128,16 @@ def outcome(status: int, text: str) -> RequestOutcome:
 def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
     """The exception for an error answer other than a rollback."""
     text = _original(text) or f"status {status}"
-    hint = "Give consul.token a policy that allows it." if "denied" in text.lower() or "acl" in text.lower() else ""
-    return client_errors.error_for("Consul", text, outcome(status, text), hint)
+    return denial(text) or client_errors.error_for("Consul", text, outcome(status, text))
+
+
+def denial(text: str) -> Refusal | None:
+    """The exception for an error that is about the token; None for any other."""
+    if any(words in text.lower() for words in _UNKNOWN_TOKEN):
+        return client_errors.denial("Consul", text, "Check consul.token: it is mistyped, has expired or was revoked.")
+    if "permission denied" in text.lower():
+        return client_errors.denial("Consul", text, "Give consul.token a policy that allows it.")
+    return None
 
 
 def is_denial(text: str) -> bool:

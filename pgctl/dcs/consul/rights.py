@@ -1,5 +1,9 @@
-"""Finds out whether agents get the free sessions on which a timely failover depends: see `store`. Changes nothing."""
+"""Finds out whether a token has the rights of a member, and gets the free sessions of a timely failover (see `store`).
 
+Changes nothing.
+"""
+
+from pgctl.dcs import client_errors
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import NODE
 from pgctl.model.values.failover_delay import FailoverDelay
@@ -31,3 +35,13 @@ def failover_delay(client: ConsulClient, leader_key: str, *, has_members_token: 
     is_intended = session.get("Checks") or session.get("NodeChecks")
     delay = session.get("LockDelay")
     return LEADER_HAS_DELAY if isinstance(delay, int) and delay > _NEGLIGIBLE_DELAY_NS and not is_intended else None
+
+
+def check(client: ConsulClient, member_key: str, service: str | None, *, end: Instant) -> None:
+    """Raises Refusal if Consul says that the token could not keep that member's key, its session or its service."""
+    node = client.read_holder(member_key, end=end).get("Node")  # only a token with a right to the session sees it
+    needed = {"key": member_key, "session": str(node or NODE)} | ({"service": service} if service else {})
+    for resource, name in needed.items():
+        if client.may_write(resource, name, end=end) is False:
+            text = f'the token may not write the {resource} "{name}"'
+            raise client_errors.denial("Consul", text, "Give consul.token a policy that allows it.")

@@ -66,6 +66,20 @@ class ConsulService:
             self._is_decided = True
             self._is_pending = True
 
+    @property
+    def name(self) -> str | None:
+        """The name of the service, if it is to be registered."""
+        return service_name(self._section.scope) if parse_bool(self._section.options.get("register_service")) else None
+
+    def register_again(self) -> None:
+        """Has the next reading register the service with the present token.
+
+        The Consul agent updates the catalog with the token of the registration. If that is revoked, the catalog keeps the
+        last result of the check for ever, and names a dead primary as passing.
+        """
+        self._is_pending = self._is_decided
+        self._retry_at = Instant(0.0)
+
     def note_outage(self) -> None:
         """Notes that the Consul agent did not answer. If it restarts without its data, it has forgotten the service."""
         self._is_pending = self._is_decided
@@ -78,14 +92,16 @@ class ConsulService:
         soon = Instant(min(end, now + _WITHIN))
         if not self._is_pending and not self._has_vanished(soon):
             return
+        self._is_pending = False  # before the request, so that a change meanwhile sets it again
         wanted = self._wanted
         try:
             if wanted is None:
                 self._client.deregister(service_id(self._section), end=soon)
             else:
                 self._client.register(wanted, end=soon)
-            self._is_pending = wanted != self._wanted
+            self._is_pending |= wanted != self._wanted
         except (StoreUnreachable, OutcomeUnknown) as error:
+            self._is_pending = True
             self._retry_at = Instant(self._clock.now() + _PAUSE)
             _LOG.warning(
                 "could not register the service %s in Consul, it is tried again: %s", service_id(self._section), error

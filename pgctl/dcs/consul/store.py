@@ -90,8 +90,15 @@ class ConsulStore(LeasedStore[Sessions]):
         self._last: Snapshot | None = None
 
     def log_in_with(self, section: StoreSection) -> bool:
+        token = self._client.token
         self._client.log_in_with(consul_options.read_options(section.options))
+        if self._client.token != token:
+            self._service.register_again()
         return True
+
+    def check_members_rights(self, member: str, *, budget: Seconds) -> None:
+        end = self._end(budget)
+        rights.check(self._client, self._base + keys.member(member), self._service.name, end=end)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         end = self._end(budget)

@@ -241,7 +241,9 @@ def _check_comparison(said: Mapping[str, object], status: int) -> None:
     if code in _NOT_AS_EXPECTED:
         return
     text = " ".join(str(said[name]) for name in ("message", "cause") if said.get(name)).strip()[:200] or f"status {status}"
-    hint = _LOGIN if status in (401, 403) else ""
+    if status == 401 or (status == 403 and not code):  # with a code, 403 is about the kind of node
+        raise client_errors.denial("etcd", text, _LOGIN)
+    hint = ""
     outcome = client_errors.outcome_of_status(status)
     if any(words in text.lower() for words in _NOT_BEGUN):
         outcome = RequestOutcome.NOT_DONE

@@ -190,6 +190,10 @@ class Etcd2Store(Store):
         self._client.log_in_with(etcd_options.read_options("etcd", section.options, agent=bool(section.member)))
         return True
 
+    def check_members_rights(self, member: str, *, budget: Seconds) -> None:
+        """etcd checks the right before the comparison, which fails."""
+        self._client.delete(f"{self._base}/{keys.member(member)}", store.UNREACHED, end=self._end(budget))
+
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         tree = self._client.read_tree(self._base, end=self._end(budget))
         items = {

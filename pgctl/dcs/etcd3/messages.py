@@ -32,6 +32,8 @@ ALARM = "/maintenance/alarm"
 """Its answer has no header before etcd 3.5. `/maintenance/status` has the alarms too, but may need the root user."""
 NO_SPACE = "space exceeded"
 _TOKEN_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
+_DENIAL_TEXTS = ("user name is empty", "authentication failed", "permission denied")
+_LOGIN = "Check etcd3.username and etcd3.password, and what that user's roles allow."
 
 _PLAIN = {
     "CommonName of client": (
@@ -153,6 +155,8 @@ def read_answer(status: int, body: bytes, path: str = "") -> Document:
     inner = mapping(error)
     text = str(inner.get("message") or document.get("message") or error or f"status {status}")
     code = number(inner.get("grpc_code") or inner.get("code") or document.get("code"))
+    if any(words in text for words in _DENIAL_TEXTS):
+        raise client_errors.denial("etcd", text, _LOGIN, outcome(code, text))
     hint = "Compact and defragment etcd, then disarm its alarm." if NO_SPACE in text else ""
     raise client_errors.error_for("etcd", text, outcome(code, text), hint)
 

@@ -104,6 +104,10 @@ class Etcd3Store(LeasedStore[int]):
         self._client.log_in_with(etcd_options.read_options("etcd3", section.options, agent=bool(section.member)))
         return True
 
+    def check_members_rights(self, member: str, *, budget: Seconds) -> None:
+        """etcd checks the right before the comparison, which fails."""
+        self.delete(keys.member(member), expect=store.UNREACHED, budget=budget)
+
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         reply = self._client.call("/kv/range", messages.prefix_range(self._base), end=self._end(budget), repeatable=True)
         self._leader_lease = messages.lease_of(reply, self._base + keys.LEADER)

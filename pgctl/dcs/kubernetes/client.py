@@ -53,6 +53,7 @@ class KubernetesRefusal(StoreUnreachable):
     def __init__(self, code: int, text: str) -> None:
         super().__init__("Kubernetes refused the request", detail=text, hint=_HINTS.get(code, ""))
         self.code = code
+        self.is_denial = code in _HINTS
 
 
 class Throttled(NotSent):

@@ -125,6 +125,8 @@ class ZookeeperSession(ZookeeperConnection):
         if written and name not in _REFUSED | _NOT_DONE:
             return OutcomeUnknown("ZooKeeper gave no answer to a write", detail=detail, hint=hint)
         refused = hint or name in _REFUSED
-        return StoreUnreachable(
+        failure = StoreUnreachable(
             "ZooKeeper refused the request" if refused else "ZooKeeper gave no answer", detail=detail, hint=hint
         )
+        failure.is_denial = bool(hint)
+        return failure
