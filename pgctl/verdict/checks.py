@@ -83,7 +83,9 @@ def stored(find: Callable[[Cluster, Reading], Iterable[Finding]]) -> Callable[[R
 
 
 def _store(reading: Reading) -> Iterator[Finding]:
-    if error := reading.store_error:
+    if (error := reading.store_error) and reading.is_denied:
+        yield Finding(f"{error.message} of this login", error.detail, error.hint, risk=_WRONG_LOGIN)
+    elif error:
         known = reading.host.certificates if reading.host else ()
         own_etcd = reading.own_etcd or any(
             each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known
@@ -102,6 +104,7 @@ def _failsafe(reading: Reading) -> Iterator[Finding]:
         )
 
 
+_WRONG_LOGIN = "The cluster cannot be checked from here. An agent with the same login cannot be the leader."
 _START_ETCD = (
     "run `systemctl restart pgctl-etcd` on the hosts, because more than half of etcd's members must run. "
     "If too many hosts are permanently lost, run `pgctl reset-votes --dry-run` on one that is left"

@@ -162,12 +162,14 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
             return f"This host cannot verify the certificate of {unverified.name} (see ctl.cacert): {unverified.problem}."
         return None if any_agent_answers else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
     if not reading.answers:
-        return "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
+        return f"The DCS {reading.dcs_trouble}. To see whether writes work, run this on a host with a running agent."
     if not any_agent_answers:
-        return "Neither the DCS nor any agent answers."
+        return (
+            "The DCS denies access, and no agent answers." if reading.is_denied else "Neither the DCS nor any agent answers."
+        )
     all_were_asked = reading.last is not None and all(member.name in reading.by_name for member in reading.last.members)
     leader_runs = writes.primary is not None or not _is_down(reading, writes)
-    return None if leader_runs or all_were_asked else "The DCS does not answer, and the other members were not asked."
+    return None if leader_runs or all_were_asked else f"The DCS {reading.dcs_trouble}, and the other members were not asked."
 
 
 def _sign_of_unseen_primary(reading: Reading) -> str | None:

@@ -68,7 +68,7 @@ def _dcs_answers(reading: Reading) -> Observation:
     # The DCS may be unreachable only from here. A member that reads it knows of a leader.
     unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
     is_outage = bool(unlocked) and all(unlocked) and not reading.listening
-    return fails("the DCS does not answer") if is_outage else unknown("this host cannot read the DCS")
+    return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 
 def _is_automatic(reading: Reading) -> Observation:

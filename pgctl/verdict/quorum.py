@@ -39,7 +39,7 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
     """Yields the line of `status` that says how many servers work."""
     dcs = reading.dcs_servers
     if reading.cluster is None:
-        yield "DCS", "does not answer"
+        yield "DCS", reading.dcs_trouble
     elif dcs.servers and dcs.having(Health.UNCHECKED) == dcs.servers:
         yield dcs.product, f"{len(dcs.servers)} {'member' if len(dcs.servers) == 1 else 'members'}, health not checked"
     elif dcs.servers:

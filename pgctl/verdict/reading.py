@@ -22,7 +22,7 @@ from pgctl.model.values import json_values
 from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.model.values.failover_delay import FailoverDelay
-from pgctl.primitives.errors import Failure, PgctlError
+from pgctl.primitives.errors import Failure, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.finding import Finding
 
@@ -119,6 +119,16 @@ class Reading:
     @cached_property
     def by_name(self) -> Mapping[str, PeerStatus]:
         return {answer.name: answer for answer in self.answers}
+
+    @property
+    def is_denied(self) -> bool:
+        """Whether the DCS has refused this caller's login. That says nothing of the members' logins."""
+        return isinstance(self.store_error, StoreUnreachable) and self.store_error.is_denial
+
+    @property
+    def dcs_trouble(self) -> str:
+        """Why there is no `cluster`, as the end of a sentence about the DCS."""
+        return "denies access" if self.is_denied else "does not answer"
 
     @property
     def known(self) -> Cluster | None:

@@ -26,6 +26,8 @@ VOTES_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """A sentence for each reason why the host of that member, or of that etcd member, must stay up."""
     verdict, cluster = judge.judge(reading), reading.cluster
+    if reading.is_denied:
+        return ("the DCS denies access, so the state of the cluster is unknown",)
     if cluster is None:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:

@@ -85,7 +85,8 @@ def show(
 
 def report_error(context: CommandContext, error: StoreUnreachable, *warnings: str) -> ExitCode:
     """Says where the answer came from, and that the DCS does not answer."""
-    source = f"the DCS does not answer: this is from the agent at {context.configuration().api_url}"
+    trouble = "denies access" if error.is_denial else "does not answer"
+    source = f"the DCS {trouble}: this is from the agent at {context.configuration().api_url}"
     context.warn(source, *warnings)
     messages.print_error(error.message, detail=error.detail, hint=error.hint)
     return error.exit_code
