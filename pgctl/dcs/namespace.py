@@ -35,7 +35,7 @@ def _is_member(text: str) -> bool:
 
 
 _PROOFS: Mapping[str, Callable[[str], bool]] = {
-    keys.INITIALIZE: cluster_documents.is_identifier,
+    keys.INITIALIZE: lambda text: re.fullmatch(r"\d*", cluster_documents.read_initialize(text)) is not None,
     keys.CONFIG: _is_config,
     keys.STATUS: lambda text: "optime" in _fields(text),
     keys.OPTIME: str.isdigit,
