@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.contract, pytest.mark.timeout(600)]
 NEW = VERSIONS[0]
 REAL = [pytest.mark.pg(">= 13"), pytest.mark.store("etcd3")]
 UNMET = (503, "restart conditions are not satisfied")
+BUSY = (503, "restart already in progress")
 IF_PENDING = {"restart_pending": True}
 
 
@@ -41,6 +42,8 @@ def test_what_the_command_line_meets(kind, version, tmp_path, monkeypatch):
         _schedules_a_restart(lab)
         _reinitializes(lab)
         _switches_over_and_fails_back(lab)
+        _has_a_late_key_during_a_restart(lab)
+        _stays_down_after_a_failed_restart(lab, version)
 
 
 def _streams(lab, member, upstream):
@@ -132,3 +135,51 @@ def _switches_over_and_fails_back(lab):
     assert answer == (200, f'Successfully failed over to "{lab.leader}"')
     lab.until("the standby streams again", lambda: _streams(lab, lab.standby, lab.leader))
     lab.until("its key has the new timeline", lambda: lab.key(lab.standby).get("timeline") == 3)
+
+
+def _make_restart_pending(lab, max_connections):
+    """Afterwards the standby's next cycle is minutes away, unless something wakes it."""
+    _configure(lab, loop_wait=1, postgresql={"parameters": {"max_connections": max_connections}})
+    lab.until("the key shows a pending restart", lambda: "pending_restart" in lab.key(lab.standby))
+    _configure(lab, loop_wait=300)
+    lab.until("its cycles have ceased", lambda: lab.has_no_cycle(lab.standby, 3.0))
+
+
+def _configure(lab, **settings):
+    assert lab.ask(lab.standby, "PATCH", "/config", settings)[0] == 200
+
+
+def _has_a_late_key_during_a_restart(lab):
+    """The key says "running" throughout, and "not satisfied" is also the answer while the server is down."""
+    standby = lab.standby
+    _make_restart_pending(lab, 177)
+    before = lab.key(standby)
+    with lab.held_in_start(standby):
+        with lab.held_before_stop(standby):
+            restart = lab.begin(standby, "POST", "/restart", IF_PENDING)
+            lab.until("the restart has begun", lambda: lab.status(standby)["state"] == "restarting")
+            assert {"pending_restart", "xlog"} <= lab.status(standby).keys()
+            assert lab.ask(standby, "POST", "/restart", IF_PENDING) == BUSY
+            assert lab.ask(standby, "POST", "/reinitialize", {}) == BUSY
+            assert lab.ask(standby, "DELETE", "/restart")[0] == 404
+        lab.until("the server starts", lambda: lab.status(standby)["state"] == "starting")
+        assert not {"pending_restart", "xlog", "postmaster_start_time"} & lab.status(standby).keys()
+        assert lab.ask(standby, "POST", "/restart", IF_PENDING) == UNMET
+        assert lab.ask(standby, "POST", "/restart", {}) == BUSY
+        assert lab.key(standby) == before and before["state"] == "running"
+    assert lab.answer(restart) == (200, "restarted successfully")
+    assert lab.status(standby)["state"] == "running"
+    lab.until("the end of the restart has woken it", lambda: "pending_restart" not in lab.key(standby))
+
+
+def _stays_down_after_a_failed_restart(lab, version):
+    standby = lab.standby
+    failed = "restart failed (start failed)" if version == OLD else "restart failed"
+    _make_restart_pending(lab, 188)
+    with lab.unable_to_start(standby):
+        assert lab.ask(standby, "POST", "/restart", IF_PENDING) == (503, "restart failed")
+        lab.until("the key shows it", lambda: lab.key(standby)["state"] == failed)
+        assert "pending_restart" not in lab.key(standby) | lab.status(standby)
+        assert lab.ask(standby, "POST", "/restart", IF_PENDING) == UNMET
+        refusal = (412, "switchover is not possible: no good candidates have been found")
+        assert lab.ask(lab.leader, "POST", "/switchover", {"leader": lab.leader, "candidate": standby}) == refusal
