@@ -352,6 +352,7 @@ class CommandContext:
 
     def close(self) -> None:
         """Ends watches and connections. They are opened again on their next use."""
+        messages.show_status("")
         for store in self._stores.values():
             store.close()
         self._stores.clear()

@@ -14,8 +14,6 @@ from pgctl.model.values import json_values
 
 _Changes = frozenset[tuple[str, str]]
 """Each is the name of a parameter and its new value."""
-_UNNAMED = ("", "")
-"""This stands for a change that a member does not name, as Patroni 3.0 never does."""
 _BETWEEN_ATTEMPTS = (State.STARTING, State.STOPPED, State.CRASHED)
 
 
@@ -56,7 +54,7 @@ def held_by(cluster: Cluster, other: Cluster) -> str | None:
     shared = _pending(cluster) & _suspects(other) if failed else frozenset()
     if not shared:
         return None
-    is_certain = _UNNAMED not in _pending(cluster) | _suspects(other)
+    is_certain = restarts.UNNAMED_CHANGE not in _pending(cluster) | _suspects(other)
     change = (
         f"the same value of {', '.join(sorted({name for name, _ in shared}))} is" if is_certain else "the same change may be"
     )
@@ -69,13 +67,13 @@ def _suspects(cluster: Cluster) -> _Changes:
         return _values(cluster, named)
     if any(member.state == State.RUNNING for member in cluster.members):
         return _pending(cluster)
-    return _configured(cluster) | {_UNNAMED}
+    return _configured(cluster) | {restarts.UNNAMED_CHANGE}
 
 
 def _pending(cluster: Cluster) -> _Changes:
     reasons = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
     named = _values(cluster, (each for reason in reasons for each in reason))
-    return named if all(reasons) else named | _configured(cluster) | {_UNNAMED}
+    return named if all(reasons) else named | _configured(cluster) | {restarts.UNNAMED_CHANGE}
 
 
 def _values(cluster: Cluster, parameters: Iterable[PendingParameter]) -> _Changes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from pgctl.model.cluster import Cluster
@@ -22,6 +22,8 @@ IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 REPLAY_WITHIN = 30.0
 """Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
 LOWER_THERE_FIRST = "set the remote primary's value here with `pgctl edit-config`, or lower it there first"
+UNNAMED_CHANGE = ("", "")
+"""This stands for a change that a member does not name, as Patroni 3.0 never does."""
 IN_THE_PAST = "Cannot schedule restart in the past"
 
 
@@ -141,6 +143,19 @@ def has_to_replay(cluster: Cluster, name: str) -> bool:
 # request with "conditions are not satisfied" from then on, and may leave its key at "running" for a `loop_wait`.
 
 
+def with_answers(cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Cluster:
+    """Returns the cluster with the pending restarts that the running members have just reported."""
+
+    def as_answered(member: Member) -> Member:
+        answer = answers.get(member.name)
+        if answer is None or not serves(answer):
+            return member
+        reasons = answer.report.pending_restart_reason or ()
+        return member._replace(pending_restart=bool(answer.report.pending_restart), pending_restart_reason=reasons)
+
+    return cluster._replace(members=tuple(map(as_answered, cluster.members)))
+
+
 def serves(answer: PeerStatus) -> bool:
     """Returns whether the member's server has just answered a query, and is not being restarted."""
     return answer.state == State.RUNNING and answer.reachable
@@ -154,25 +169,17 @@ def longest_start(cluster: Cluster) -> float:
     return 6 * cluster.settings.loop_wait
 
 
-def has_tried(standby: PeerStatus, leader: Member, *, was_restarted: bool) -> bool:
-    """Returns whether a standby serves with the changes that are pending on the leader.
-
-    Patroni 3.0 does not name them. Its standby stays pending for a lowered limit, so it counts if it `was_restarted`.
-    """
-    if not serves(standby):
-        return False
-    if not standby.report.pending_restart:
-        return True
-    pending = {each.name for each in standby.report.pending_restart_reason or () if not _shrinks(each)}
-    if not standby.report.pending_restart_reason:
-        return was_restarted
-    return pending.isdisjoint(each.name for each in leader.pending_restart_reason)
+def changes(member: Member) -> frozenset[tuple[str, str]]:
+    """Returns the name and new value of each pending change that a standby can try first. It cannot try a lowered limit."""
+    if member.pending_restart and not member.pending_restart_reason:
+        return frozenset({UNNAMED_CHANGE})
+    return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _shrinks(each))
 
 
-def needs_trial(leader: Member) -> bool:
-    """Returns whether a change is pending on the leader that a standby can try first. It cannot try a lowered limit."""
-    only_lowers = bool(leader.pending_restart_reason) and all(map(_shrinks, leader.pending_restart_reason))
-    return leader.pending_restart and not only_lowers
+def shares(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
+    """Returns whether two sets of `changes` may concern the same parameter. Members may give a value in different units."""
+    is_unnamed = UNNAMED_CHANGE in (*some, *others)
+    return bool(some and others) and (is_unnamed or not {name for name, _ in some}.isdisjoint(name for name, _ in others))
 
 
 # --- taking turns ---------------------------------------------------------------------------------------------------

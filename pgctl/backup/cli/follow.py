@@ -7,9 +7,10 @@ from functools import partial
 from pgctl.backup import operations, repository
 from pgctl.backup.operations import Target
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import jobs, switchover
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import switchover
-from pgctl.cli.operations.members import LONGEST, Progress, RequestOutcome
+from pgctl.cli.operations.jobs import JobState
+from pgctl.cli.operations.members import LONGEST, RequestOutcome
 from pgctl.cli.output import times
 from pgctl.model import membership
 from pgctl.model.backup import Ordinal
@@ -24,8 +25,6 @@ from pgctl.primitives.units import Seconds
 _BEGUN_WITHIN = 15.0
 """Seconds to wait for the answer, which comes when the member has checked the archive."""
 _INTERVAL = Seconds(1.0)
-_NO_PROGRESS_TIMEOUT = 90.0
-"""Seconds without an answer, after which the command gives up waiting."""
 _IDLE = 20.0
 """Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
 
@@ -36,7 +35,7 @@ def holds(status: PeerStatus, to: datetime) -> bool:
     return found == to
 
 
-def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, before: str | None = None) -> Progress:
+def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, before: str | None = None) -> JobState:
     """The progress of a member that was asked to recover to that target.
 
     `before` is the time of its previous recovery, if this command has asked for another.
@@ -75,7 +74,7 @@ def request_recovery(context: CommandContext, member: Member, to: datetime) -> N
 
 def wait(context: CommandContext, scope: str, member: Member, to: datetime, before: str | None) -> str:
     """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    followed = member_operations.follow(context, [member], partial(read, to=to, before=before))
+    followed = jobs.follow(context, Cluster(scope), [member], partial(read, to=to, before=before))
     result = followed[member.name]
     if result.outcome is RequestOutcome.FAILED:
         (status,) = member_operations.ask_status(context, [member])
@@ -110,7 +109,7 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
         if context.clock.now() - busy > _IDLE:
             hint = f"Its agent ended meanwhile. To try it again: {again}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
-        if context.clock.now() - heard > _NO_PROGRESS_TIMEOUT:
+        if context.clock.now() - heard > jobs.WITHOUT_NEWS:
             raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")

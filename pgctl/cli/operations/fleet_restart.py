@@ -8,10 +8,13 @@ from typing import NamedTuple
 
 from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, outcome, permission, restart_risks, rolling_restart
+from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn, rolling_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.rolling_restart import RestartOptions
+from pgctl.cli.operations.procedure import Observation, Wait
+from pgctl.cli.operations.restart_turn import RestartOptions, current
+from pgctl.cli.operations.rolling_restart import RollingRestart
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import fleet_restarts, request_conflicts, restarts, states
@@ -78,9 +81,9 @@ class FleetRestart:
         for scope in (cluster.scope for cluster in self._due):
             self._context.print_status(f"asking the members of {scope}")
             try:
-                cluster = self._context.read_cluster(scope)
-                if members := self._checked_members(cluster, patient=False):
-                    expected = rolling_restart.predict(self._context, cluster, members, self._options, {})
+                seen = Runner(self._context, Cluster(scope)).wait(_answered)
+                if (restart := self._checked(seen, is_dry_run=True)).members:
+                    expected = restart_forecast.predict(self._context, restart, seen, {})
                     sentences = (*expected.steps, expected.writes.text)
                     lines += [f"{scope}:", *(f"  {sentence}" for sentence in sentences)]
                     rows.append((scope, "possible", " ".join(sentences)))
@@ -134,8 +137,9 @@ class FleetRestart:
         if fleet.is_time_up(context):
             return _skipped(scope, fleet.TIME_IS_UP)._replace(why_stop=fleet.TIME_IS_UP)
         try:
-            cluster, members = self._await_fit(scope)
-            return self._restart(cluster, members) if members else ClusterResult(scope, RequestOutcome.ALREADY)
+            runner = Runner(context, Cluster(scope))
+            restart = self._checked(runner.wait(self._await_calm), is_dry_run=False)
+            return self._restart(restart, runner) if restart.members else ClusterResult(scope, RequestOutcome.ALREADY)
         except StoreUnreachable as error:
             return _skipped(scope, error.with_hint)._replace(why_stop="the DCS does not answer")
         except PgctlError as error:
@@ -143,36 +147,25 @@ class FleetRestart:
         finally:
             context.close()  # or the connections of all clusters would add up
 
-    def _await_fit(self, scope: str) -> tuple[Cluster, tuple[Member, ...]]:
-        """Returns the cluster and the turns of its members. Raises RequestRefused if it is not fit.
+    def _await_calm(self, seen: Observation) -> Wait | Observation:
+        """Waits for the end of what another run causes for a moment, so that it does not make the cluster unfit."""
+        cluster = current(_answered(seen))
+        settings = cluster.settings
+        others = restart_turn.await_others(seen, self._options)
+        if others is not None:
+            return others if isinstance(others, Wait) else seen
+        if self._switches(cluster):
+            return seen.wait("switchover", "a switchover is under way", settings.ttl) or seen
+        has_waited = bool(seen.waits) or cluster.failover_request is not None
+        unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed(each)]
+        if _in_transition(cluster) or (has_waited and (unsettled or fleet_restarts.outage(cluster))):
+            return seen.linger("start", "a server has yet to start", 2 * settings.loop_wait) or seen
+        return (restart_forecast.await_streams(seen) if self._pending(cluster) else None) or seen
 
-        What another run causes for a moment does not count, so the cluster is checked again while that makes progress.
-        """
-        context = self._context
-        settings = context.read_keys(scope, journal=False).settings
-        deadline = context.deadline(member_operations.longest_restart(settings, settings.primary_start_timeout))
-        restarted_by_others: set[str] = set()
-        while True:
-            rolling_restart.await_others(context, scope, deadline, restarted_by_others)
-            cluster = context.read_until(scope, context.deadline(settings.ttl), lambda now: not self._switches(now))
-            if _in_transition(cluster):  # the end of a restart that this run has not seen begin
-                cluster = context.read_until(
-                    scope, context.deadline(2 * settings.loop_wait), lambda now: not _in_transition(now)
-                )
-            cluster = member_operations.read_picture(context, cluster).cluster
-            self._note_failures(cluster)
-            try:
-                return cluster, self._checked_members(cluster, patient=True)
-            except RequestRefused:
-                now = member_operations.read_picture(context, context.read_keys(scope)).cluster
-                if context.clock.now() >= deadline or (
-                    _progress(now) == _progress(cluster) and not restarts.restarting(now)
-                ):
-                    raise
-
-    def _restart(self, cluster: Cluster, members: Sequence[Member]) -> ClusterResult:
+    def _restart(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
         """Restarts the members, and waits until the cluster serves. Only then may the next cluster follow."""
         context = self._context
+        cluster = restart.before
         scope = cluster.scope
         context.if_interrupted = (
             f"A restart that was requested in {scope} is carried out all the same, and no later cluster was restarted. "
@@ -180,8 +173,8 @@ class FleetRestart:
         )
         results: Sequence[MemberResult] = ()
         try:
-            results = rolling_restart.run(context, cluster, members, self._options)
-            why_stop = _why_stop(member_operations.read_picture(context, context.read_keys(scope)).cluster, results)
+            results = restart.run(context, runner)
+            why_stop = _why_stop(current(_answered(runner.seen)), results)
             unseen = None if why_stop else outcome.await_service(context, cluster)
         except PgctlError as error:
             why_stop = None
@@ -199,30 +192,29 @@ class FleetRestart:
 
     # --- whether a cluster is fit ---
 
-    def _checked_members(self, cluster: Cluster, *, patient: bool) -> tuple[Member, ...]:
+    def _checked(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
         """Returns the turns of the cluster's members. Raises RequestRefused if it is not fit."""
-        context = self._context
+        cluster = current(seen)
+        self._note_failures(cluster)
         if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
             raise RequestRefused(why)
         members = rolling_restart.select_members(cluster, self._pending(cluster), self._options)
+        restart = RollingRestart(cluster, members, self._options)
         if not members:
-            return ()
-        if why := fleet_restarts.obstacle(cluster) or self._why_held(cluster) or self._why_down(cluster, patient=patient):
+            return restart
+        if why := fleet_restarts.obstacle(cluster) or self._why_held(cluster) or self._why_down(seen):
             raise RequestRefused(why)
-        permission.check(context, members, schema.RESTART)
+        permission.check(self._context, members, schema.RESTART)
         # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
-        predicts_switchover = not patient and self._options.switchover and cluster.leader_member in members
-        if predicts_switchover and (
-            why := leader_restart.blocker(context, cluster, member_operations.ask_cluster(context, cluster))
-        ):
+        predicts_switchover = is_dry_run and self._options.switchover and cluster.leader_member in members
+        if predicts_switchover and (why := leader_restart.blocker(seen)):
             raise RequestRefused(why)
-        return members
+        return restart
 
-    def _why_down(self, cluster: Cluster, *, patient: bool) -> str | None:
-        """Returns which members are down. A lost host keeps its key for a ttl, so the agents are asked too."""
-        down = {name: f"{name} {why}" for name, why in forecast.unready(self._context, cluster.members, busy=False).items()}
-        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in _in_transition(cluster)}
-        down |= restart_risks.down_members(self._context, cluster, patient=patient and not down)
+    def _why_down(self, seen: Observation) -> str | None:
+        down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable(seen).items()}
+        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in _in_transition(current(seen))}
+        down |= restart_forecast.down_members(self._context, seen)
         return show_list([down[name] for name in sorted(down)]) if down else None
 
     def _why_held(self, cluster: Cluster) -> str | None:
@@ -259,16 +251,18 @@ def _in_transition(cluster: Cluster) -> list[Member]:
     return [each for each in cluster.members if each.state in restarts.IN_TRANSITION]
 
 
-def _progress(cluster: Cluster) -> set[tuple[str, bool, bool]]:
-    """Returns what changes as the members are restarted."""
-    return {(each.name, each.pending_restart, each.state == State.RUNNING) for each in cluster.members}
+def _answered(seen: Observation) -> Observation:
+    """Returns the observation if the DCS has answered. Raises StoreUnreachable."""
+    if seen.store_error is not None:
+        raise seen.store_error
+    return seen
 
 
 def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
     """Returns why these results forbid the next cluster. The restart that failed may have been another run's."""
     if any(each.answer is ApiAnswer.WITHDRAWN for each in results):
         return f"a restart in {now.scope} was withdrawn"
-    names = [each.member for each in results if rolling_restart.left_down(each)]
+    names = [each.member for each in results if restart_turn.left_down(each)]
     names += [each.name for each in now.members if restarts.has_failed(each)]
     return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
 

@@ -1,25 +1,27 @@
-"""`pgctl restart --switchover`: another member becomes the leader, and the former leader's server comes back as a standby.
+"""The leader's turn with `restart --switchover`: another member becomes the leader, and this one comes back as a standby.
 
 The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
-from pgctl.model import sync_eligibility
+from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Wait
+from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
+from pgctl.cli.operations.switchover import Switchover
+from pgctl.cli.operations.switchover_course import SwitchoverResult
+from pgctl.model import lsn, request_conflicts, sync_eligibility
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import Journal, Refused
+from pgctl.model.events import Refused
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
 from pgctl.model.membership import is_streaming
-from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.primitives.units import Instant, show_duration, version_number
+from pgctl.primitives.units import show_duration, version_number
+from pgctl.rest.client import PendingCall
 
 _SYNCHRONOUS_WITHIN = 20.0
 """Seconds for a restarted standby to make progress. It reports that within a `loop_wait`, and the leader acts in another."""
@@ -27,109 +29,97 @@ _JOURNAL_WITHIN = 5.0
 """Seconds for the new leader to record the write downtime."""
 
 
-def restart(
-    context: CommandContext, scope: str, member: Member, until: Instant, *, pending: bool = False, version: str | None = None
-) -> MemberResult | None:
-    """Restarts the leader by a switchover. Returns None if the member is now a standby: it needs an ordinary restart.
+@dataclass(frozen=True)
+class RestartBySwitchover(RestartServer):
+    """The step that restarts the leader's server as a standby."""
 
-    With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
-    """
-    _await_synchronous_standby(context, scope, member, until)
-    cluster = _await_other_switchover(context, scope, member, until)
-    leader = cluster.leader_member
-    if leader is None or leader.name != member.name:
+    @property
+    def _switchover(self) -> Switchover:
+        return Switchover(FailoverRequest(self.member.name))
+
+    def precondition(self, seen: Observation) -> Wait | Turn | None:
+        name = self.member.name
+        if obstacle := super().precondition(seen) or _await_synchronous_standby(seen) or self._await_other_switchover(seen):
+            return obstacle
+        leader = current(seen).member(name)
+        is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
+        if is_new_enough or (self.options.pending and leader is not None and not leader.pending_restart):
+            return Turn.not_needed(name)
+        why = blocker(seen)
+        return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
+
+    def _await_other_switchover(self, seen: Observation) -> Wait | None:
+        """A cron job on another host may have requested the same one."""
+        if request_conflicts.under_way(seen.keys, seen.reading.now) is None:
+            return None
+        return seen.wait("switchover", "a switchover is under way", self.options.longest_restart(seen.keys))
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
+        return self._switchover.send(context, seen)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return self._switchover.sources(seen, request)
+
+    def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
+        return self._switchover.phases(seen, request)
+
+    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        return self._switchover.withdrawal(seen, request)
+
+    def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
+        name = self.member.name
+        moved = self._switchover.end(seen, request)
+        if isinstance(moved, Wait):
+            return moved
+        if moved.code is ExitCode.DONE and name in moved.late:
+            text = f"{ApiAnswer.RESTART_FAILED}: {moved.detail}"
+            return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
+        if moved.code is ExitCode.DONE:
+            downtime = _write_downtime(request.keys, seen.keys)
+            is_final = downtime.least == downtime.most
+            wait = None if is_final else seen.linger("downtime", "the downtime is not recorded yet", _JOURNAL_WITHIN)
+            return wait or Turn(_restarted_as_standby(name, moved, downtime.most))
+        if seen.keys.leader_name not in (None, name) and (wait := seen.wait("faster", "another run was faster", 1.0)):
+            return Again(wait)
+        outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
+        return Turn.of(MemberResult(name, outcome, switchover.describe(seen.keys.scope, "switchover", moved)))
+
+
+def blocker(seen: Observation) -> str | None:
+    """Returns why a switchover is not possible, or None if it is."""
+    request = FailoverRequest(seen.keys.leader_name)
+    try:
+        switchover.check_request(seen.keys, request, seen.reading.by_name, seen.reading.now)
+    except PgctlError as error:
+        return error.with_hint
+    return None
+
+
+def _await_synchronous_standby(seen: Observation) -> Wait | None:
+    """Waits until a standby could take over. One that has just restarted is not synchronous until it has caught up."""
+    cluster = seen.keys
+    standbys = [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nofailover]
+    is_ready = any(is_streaming(each) and cluster.sync.is_standby(each.name) for each in standbys)
+    if is_ready or not standbys or not cluster.synchronous or cluster.settings.pause:
         return None
-    statuses = member_operations.ask_cluster(context, cluster)
-    runs = statuses[leader.name].version if leader.name in statuses else 0
-    if (pending and not leader.pending_restart) or (version and runs >= version_number(version)):
-        return not_needed(member.name)
-    if (why := blocker(context, cluster, statuses)) is not None:
-        return MemberResult(member.name, RequestOutcome.REFUSED, why)
-    moved = switchover.run(context, cluster, FailoverRequest(member.name), statuses)
-    now = context.read_cluster(scope)
-    if moved.code is ExitCode.DONE and is_streaming(now.member(member.name)):
-        return _restarted_as_standby(member.name, moved, _write_downtime(context, scope, cluster.journal))
-    if moved.code is ExitCode.DONE:
-        text = f"{ApiAnswer.RESTART_FAILED}: {moved.detail}"
-        return MemberResult(member.name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
-    if now.leader_name not in (None, member.name):
-        return None  # another run was faster
-    outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
-    return MemberResult(member.name, outcome, switchover.describe(scope, "switchover", moved))
+    able = [each for each in standbys if sync_eligibility.may_be_synchronous(each)]
+    lags = {str(each.name): lsn.lag(cluster.status.optime, each.xlog_location) for each in able if each.xlog_location}
+    patience = _SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait
+    notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}
+    return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
 
 
-def not_needed(name: str) -> MemberResult:
-    """Returns the result for a member that does not meet the conditions of a restart, such as --pending."""
-    text = "nothing to do: the conditions are not met"
-    return MemberResult(name, RequestOutcome.ALREADY, text, sentence=f"The server on {name} does not need a restart.")
+def _write_downtime(before: Cluster, now: Cluster) -> Refused:
+    """Returns the bounds of the switchover's write downtime, as far as the event history has them."""
+    known = {(event.at, event.member) for event in before.journal.events}
+    news = [each for each in now.journal.events if each.what == "switchover" and (each.at, each.member) not in known]
+    return (news[-1].refused if news else None) or Refused(0, None)
 
 
-def _restarted_as_standby(name: str, moved: switchover.SwitchoverResult, downtime: float | None) -> MemberResult:
+def _restarted_as_standby(name: str, moved: SwitchoverResult, downtime: float | None) -> MemberResult:
     text = f"restarted as a standby: {moved.detail}"
     sentence = f"The server on {name} was restarted as a standby, and {moved.detail}."
     if downtime is not None:
         text += f"; writes waited {show_duration(downtime)}"
         sentence += f" Writes paused for about {show_duration(downtime)}."
     return MemberResult(name, RequestOutcome.DONE, text, sentence=sentence)
-
-
-def blocker(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
-    """Returns why a switchover is not possible, or None if it is."""
-    request = FailoverRequest(cluster.leader_name)
-    try:
-        switchover.check_request(cluster, request, statuses, context.local_time())
-    except PgctlError as error:
-        return error.with_hint
-    return None
-
-
-def _await_synchronous_standby(context: CommandContext, scope: str, member: Member, until: Instant) -> None:
-    """Waits until a standby could take over from this member. One that has just restarted is not synchronous at first.
-
-    The wait goes on for as long as a standby receives WAL to catch up.
-    """
-
-    def ready(cluster: Cluster) -> bool:
-        standbys = _standbys(cluster)
-        if cluster.leader_name != member.name or not cluster.synchronous or cluster.settings.pause or not standbys:
-            return True
-        return any(is_streaming(each) and cluster.sync.is_standby(each.name) for each in standbys)
-
-    def positions(cluster: Cluster) -> list[Lsn | None]:
-        return [each.xlog_location for each in _standbys(cluster) if sync_eligibility.may_be_synchronous(each)]
-
-    cluster = context.read_cluster(scope)
-    while not ready(cluster) and context.clock.now() < until:
-        context.print_progress(member.name, "waiting until a standby is synchronous again")
-        before = positions(cluster)
-        cluster = context.read_until(scope, context.deadline(_SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait), ready)
-        if positions(cluster) == before:
-            return
-
-
-def _standbys(cluster: Cluster) -> list[Member]:
-    """Returns the standbys that may become the leader."""
-    return [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nofailover]
-
-
-def _await_other_switchover(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:
-    """Waits until no switchover is under way, because a cron job on another host may have requested the same one."""
-
-    def free(cluster: Cluster) -> bool:
-        request = cluster.failover_request
-        under_way = request is not None and request.scheduled_at is None and not request.schedule_error
-        return not under_way or cluster.leader_name != member.name
-
-    return context.read_until(scope, until, free, 5.0)
-
-
-def _write_downtime(context: CommandContext, scope: str, before: Journal) -> float | None:
-    """Returns the write downtime of the switchover from the event history, or None if the event comes too late."""
-    known = {(event.at, event.member) for event in before.events}
-
-    def refused(cluster: Cluster) -> Refused:
-        news = [each for each in cluster.journal.events if each.what == "switchover" and (each.at, each.member) not in known]
-        return (news[-1].refused if news else None) or Refused(0, None)
-
-    deadline = Instant(context.clock.now() + _JOURNAL_WITHIN)
-    return refused(context.read_until(scope, deadline, lambda now: refused(now).least == refused(now).most)).most

@@ -1,7 +1,6 @@
 """Requests to members' agents, and their results."""
 
-import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -11,19 +10,16 @@ from pgctl.model import api_answers, holdups
 from pgctl.model import picture as pictures
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import Subject
-from pgctl.model.events import Event
 from pgctl.model.member import Member
 from pgctl.model.peer_status import AccessProblem, PeerStatus
 from pgctl.model.picture import Picture
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, Failure, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ExitCode, Failure, PgctlError
 from pgctl.primitives.units import Seconds
-from pgctl.rest import operations, schema
+from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult, failure_in
 from pgctl.rest.operation import A, Operation, Q
-from pgctl.rest.operations import Restart
 
 
 class RequestOutcome(StrEnum):
@@ -38,17 +34,12 @@ class RequestOutcome(StrEnum):
     SKIPPED = "not tried"
 
 
-Progress = tuple[RequestOutcome, str]
-"""An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
 NO_ADDRESS = "the address of its API is not known. Check the agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
-_POLL_INTERVAL = 1.0
 _TRIALS_TIMEOUT = 9.0
 LONGEST = 7 * 86400.0
 """Seconds to wait for a clone or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
-_NO_PROGRESS_TIMEOUT = 90.0
-"""Seconds after which the command stops waiting for a member that does not answer or does not begin."""
 
 
 class MemberResult(NamedTuple):
@@ -90,19 +81,6 @@ def get(member: Member, path: str) -> ApiCall:
     return ApiCall.to(member, "GET", path)
 
 
-def announce_restart(context: CommandContext, scope: str, name: str, later: Sequence[str]) -> None:
-    """Shows which server restarts now and which ones follow, and records both for the message after Ctrl-C."""
-    context.sent_requests[:] = [f"restart of {name}"]
-    note_withdrawal(context, scope, name, "restart")
-    context.not_begun = f"restart of {', '.join(later)}" if later else ""
-    context.print_status(f"restarting {name}" + (f", then {', '.join(later)}" if later else ""))
-
-
-def note_withdrawal(context: CommandContext, scope: str, *words: str) -> None:
-    """Has Ctrl-C name the `pgctl flush` that withdraws the request which is about to be sent."""
-    context.withdrawal = f"Until the server begins to stop, `{shlex.join(('pgctl', 'flush', scope, *words))}` withdraws it."
-
-
 def longest_restart(settings: Settings, start_timeout: float) -> float:
     """Seconds that a member may take to answer a request to restart."""
     return holdups.longest_restart(settings, start_timeout) + 10.0
@@ -136,48 +114,10 @@ def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[Pee
     return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
-def causes(context: CommandContext, members: Sequence[Member]) -> str:
-    """Returns what the servers of these members last said of why they do not start or stream, to end a sentence."""
-    said = (
-        (status.name, status.report.errors_about(Subject.JOB) or status.report.errors_about(Subject.SERVER))
-        for status in ask_status(context, members, schema.DETAILED)
-    )
-    return "".join(f"; {name} says: {each[-1].message}" for name, each in said if each)
-
-
 def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:
     """Asks the members for their explanations. That of a member that does not answer is empty."""
     answers = context.client.call_all([get(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
     return [answer.document for answer in answers]
-
-
-def follow(
-    context: CommandContext, members: Sequence[Member], judge: Callable[[PeerStatus, Mapping[str, object]], Progress]
-) -> dict[str, MemberResult]:
-    """Waits until each member is done or has failed, and prints the progress that `judge` reads from its answers.
-
-    Returns the results by name. The outcome is unknown for a member that stays unreachable or does not begin.
-    """
-    deadline = context.deadline(LONGEST)
-    waiting = {str(member.name): member for member in members}
-    results: dict[str, MemberResult] = {}
-    heard = dict.fromkeys(waiting, context.clock.now())
-    while waiting:
-        asked = tuple(waiting.values())
-        for status, explanation in zip(ask_status(context, asked), explain(context, *asked), strict=True):
-            outcome, text = judge(status, explanation)
-            now = context.clock.now()
-            if outcome is RequestOutcome.STARTED:
-                heard[status.name] = now
-            under_way = outcome in (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
-            if under_way:
-                context.print_progress(status.name, text)
-            if not under_way or now >= deadline or now - heard[status.name] > _NO_PROGRESS_TIMEOUT:
-                results[status.name] = MemberResult(status.name, RequestOutcome.UNKNOWN if under_way else outcome, text)
-                del waiting[status.name]
-        if waiting:
-            context.clock.sleep(context.time_left(deadline, _POLL_INTERVAL))
-    return results
 
 
 def job(explanation: Mapping[str, object]) -> str | None:
@@ -191,51 +131,6 @@ def step(explanation: Mapping[str, object]) -> str | None:
     found = json_values.fields(explanation.get("job"))
     under_way = found.get("name") in ("restart", "stop") and not found.get("ended")
     return str(found["progress"]) if under_way and found.get("progress") else None
-
-
-def restart(context: CommandContext, scope: str, member: Member, request: Restart, timeout: float) -> MemberResult:
-    """Restarts a member's server, and prints each step that takes a while."""
-    api_call = ApiCall.of(member, operations.RESTART, request)
-    pending = context.client.begin(api_call, budget=context.budget(timeout))
-    while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
-        if not context.quiet and (waits := step(explain(context, member)[0])):
-            context.print_progress(member.name, waits)
-    result = read_answer(answer)
-    if result.answer is ApiAnswer.RESTART_UNFINISHED:
-        result = _follow_restart(context, scope, member) or result._replace(outcome=RequestOutcome.UNKNOWN)
-    if result.answer is ApiAnswer.WITHDRAWN:
-        return result._replace(sentence=f"The restart of {member.name} was withdrawn.")
-    if result.answer is ApiAnswer.RESTART_FAILED:
-        return result._replace(sentence=f"The server on {member.name} failed to restart: {_ending(result)}")
-    return result.worded(RequestOutcome.DONE, f"The server on {member.name} was restarted.")
-
-
-def _follow_restart(context: CommandContext, scope: str, member: Member) -> MemberResult | None:
-    """Follows a restart that has outlasted its request. Returns None if no event has its result."""
-
-    def restarts(cluster: Cluster) -> set[Event]:
-        published = cluster.member(member.name)
-        return {event for event in (published.recent_events if published else ()) if event.what == "restart"}
-
-    def judge(_: PeerStatus, explanation: Mapping[str, object]) -> Progress:
-        if not explanation:
-            return RequestOutcome.UNKNOWN, "its agent does not answer"
-        running = job(explanation)
-        return (RequestOutcome.STARTED, step(explanation) or running) if running else (RequestOutcome.DONE, "")
-
-    try:
-        earlier = restarts(context.read_cluster(scope))
-        follow(context, [member], judge)
-        cluster = context.read_until(scope, context.deadline(), lambda now: bool(restarts(now) - earlier))
-    except StoreUnreachable:
-        return None
-    event = min(restarts(cluster) - earlier, key=lambda each: each.at, default=None)
-    if event is None:
-        return None
-    if event.failed:
-        text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
-        return MemberResult(member.name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
-    return MemberResult(member.name, RequestOutcome.DONE, "restarted successfully")
 
 
 def ask(context: CommandContext, member: Member, operation: Operation[Q, A], request: Q, *, otherwise: str) -> A:
@@ -341,10 +236,10 @@ _GENERAL_SENTENCES = {
 def describe(result: MemberResult) -> str:
     """Returns the result for people, such as `The server on a was restarted.`"""
     general = _GENERAL_SENTENCES[result.outcome].format(result.member)
-    return result.sentence or (f"{general}: {_ending(result)}" if result.text else f"{general}.")
+    return result.sentence or (f"{general}: {ending(result)}" if result.text else f"{general}.")
 
 
-def _ending(result: MemberResult) -> str:
+def ending(result: MemberResult) -> str:
     """Returns the text of a result as the end of a sentence, followed by its hint if it has one."""
     failure = Failure.parse(api_answers.reason(result.text))  # a command may have put the text of an event there
     return f"{failure.message.removesuffix('.')}. {failure.hint}".rstrip()

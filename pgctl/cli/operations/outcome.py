@@ -4,16 +4,18 @@ An agent answers when its own server runs. The standbys have yet to connect then
 command reads the cluster as `pgctl status` does, until it sees its result. What was wrong before is not waited for.
 """
 
-import math
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.doctor import dcs_poll, survey
+from pgctl.cli.operations.procedure import Detail, Observation, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import error_messages, lsn, membership, sync_eligibility
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
 
@@ -21,9 +23,15 @@ WITHOUT_PROGRESS = 60.0
 """The command gives up when no standby has come closer to the leader for so many seconds."""
 _REPORTED_WITHIN = 5.0
 """The members have so many seconds, and two `loop_wait`, to publish what they have answered."""
-_POLL_INTERVAL = 0.25
 _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
 """These checks have findings for a moment after a server has started."""
+
+
+class Service(NamedTuple):
+    """What the cluster still lacks to serve, if anything, and the problems that the command has left behind."""
+
+    missing: str | None
+    warnings: Sequence[str] = ()
 
 
 def conclude(context: CommandContext, output: CommandOutput, before: Cluster, started: Collection[str] = ()) -> ExitCode:
@@ -49,33 +57,21 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     findings that the change has caused, and only warns of those that remain.
     """
     context.withdrawal = ""
-    deadline = context.deadline(WITHOUT_PROGRESS)
-    reported_by = math.inf
-    least_lags: dict[str, int] = {}
-    while True:
-        try:
-            cluster = context.read_keys(before.scope)
-            reading = survey.with_answers(context, cluster, poll_dcs=dcs_poll.skip)
-        except StoreUnreachable as error:
-            if context.clock.now() >= deadline:
-                return f"the DCS does not answer ({error})"
-            context.clock.sleep(context.time_left(deadline, _POLL_INTERVAL))
-            continue
-        unseen = missing(before, cluster, reading, started)
-        remaining = [unseen] if unseen else aftermath(before, cluster, reading, started)
-        if unseen is None:
-            reported_by = min(reported_by, context.deadline(2 * cluster.settings.loop_wait + _REPORTED_WITHIN))
-            if not remaining or context.clock.now() >= reported_by:
-                context.warn(*remaining)
-                return None
-        lags = _replay_lags(cluster, reading)
-        if gains := {name: lag for name, lag in lags.items() if lag < least_lags.get(name, math.inf)}:
-            least_lags |= gains
-            deadline = context.deadline(WITHOUT_PROGRESS)
-        if unseen is not None and context.clock.now() >= deadline:
-            return unseen
-        context.print_status(f"waiting, because {remaining[0]}")
-        context.wait_for_change(cluster, _POLL_INTERVAL)
+    service = Runner(context, before).wait(partial(_service, before, started), Detail.VERDICT)
+    context.warn(*service.warnings)
+    return service.missing
+
+
+def _service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | Service:
+    if seen.store_error is not None:
+        unseen: str | None = f"the DCS does not answer ({seen.store_error})"
+    else:
+        unseen = missing(before, seen.keys, seen.reading, started)
+    if unseen is not None:
+        return seen.wait("service", unseen, WITHOUT_PROGRESS, distances=replay_lags(seen)) or Service(unseen)
+    remaining = aftermath(before, seen.keys, seen.reading, started)
+    reported_within = 2 * seen.keys.settings.loop_wait + _REPORTED_WITHIN
+    return (seen.linger("reports", remaining[0], reported_within) if remaining else None) or Service(None, remaining)
 
 
 def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
@@ -127,6 +123,7 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     return bool(able) and not is_listed
 
 
-def _replay_lags(cluster: Cluster, reading: Reading) -> dict[str, int]:
+def replay_lags(seen: Observation) -> dict[str, int]:
     """Returns how many bytes each standby has yet to replay."""
-    return {answer.name: lsn.lag(cluster.status.optime, answer.replayed) for answer in reading.answers if answer.replayed}
+    end = seen.keys.status.optime
+    return {answer.name: lsn.lag(end, answer.replayed) for answer in seen.reading.answers if answer.replayed}

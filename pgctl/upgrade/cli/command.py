@@ -20,7 +20,7 @@ from pgctl.rest import schema
 from pgctl.rest.operation import DryRun
 from pgctl.setup.proxy import behaviours
 from pgctl.upgrade import operations
-from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, proxies, read, rollback
+from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, minor_run, proxies, read, rollback
 from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
@@ -257,7 +257,7 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
         context.print_message(*expected.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
     changes_proxies = bool(changes) and proxies.ask_consent(context, changes, force=force)
-    results = minor.run(context, cluster, installed, login)
+    results = minor_run.run(context, cluster, installed, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
         results += etcd.run(context, cluster)
     if changes_proxies and member_operations.exit_code(results) is ExitCode.DONE:

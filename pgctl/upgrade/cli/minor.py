@@ -1,4 +1,4 @@
-"""Plans and carries out a minor upgrade, after which every server and agent runs what is installed on its host.
+"""Plans a minor upgrade, after which every server and agent runs what is installed on its host.
 
 Each member restarts once all others are healthy. The leader is the last, and first becomes a standby by a switchover.
 The plan follows from the servers' current state, so the next run continues an interrupted one.
@@ -8,19 +8,13 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import leader_restart
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.session import Login
 from pgctl.model import agent_advice, forecast, sync_eligibility
-from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
 from pgctl.model.picture import Picture
-from pgctl.primitives.units import Instant, show_list, show_version
-from pgctl.rest.operations import Restart
-from pgctl.upgrade import outdated
+from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
 from pgctl.upgrade.cli.agents import Agents
 from pgctl.upgrade.host_report import HostReport
@@ -134,93 +128,3 @@ def of_plan(cluster: Cluster, wanted: Plan, installed: Installed) -> Forecast:
     names = [name for name in wanted.names if name in agents.restartable(installed.agents)]
     more = (f"On {show_list(names)} the agent will restart too, while its server is a standby.",) if names else ()
     return found._replace(action="upgrade", steps=(*found.steps, *more), problems=wanted.blockers)
-
-
-# --- carrying out the plan --------------------------------------------------------------------------------------------
-
-_STREAMS_WITHIN = 120.0
-"""Seconds for a standby that has started to stream again, and to catch up."""
-_POLL_INTERVAL = 1.0
-
-
-def run(context: CommandContext, cluster: Cluster, installed: Installed, login: Login) -> list[MemberResult]:
-    """Restarts each member in turn and prints the result. Stops at the first failure.
-
-    It plans again after each restart, because another command may restart servers, or the leader may change.
-    """
-    results: list[MemberResult] = []
-    while (plan := make_plan(member_operations.read_picture(context, cluster), installed)).members:
-        member = plan.members[0]
-        if plan.blockers:
-            result = MemberResult(member.name, RequestOutcome.SKIPPED, "; ".join(plan.blockers))
-        elif member.name in {result.member for result in results}:
-            result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries")
-        else:
-            member_operations.announce_restart(context, cluster.scope, member.name, plan.names[1:])
-            result = _restart(context, cluster, member, installed, login)
-        results.append(result)
-        context.print_message(member_operations.describe(result))
-        if result.outcome not in SUCCESSFUL:
-            break
-        cluster = context.read_cluster(cluster.scope)
-        installed = read_installed(context, cluster, login)
-    if results:
-        context.print_message(*agents.describe(installed.agents))
-    return results
-
-
-def _restart(context: CommandContext, cluster: Cluster, member: Member, installed: Installed, login: Login) -> MemberResult:
-    """Other binaries get a restart of their own before the agent's, for that one checks whether they can start."""
-    done: list[MemberResult] = []
-    if member.name in (cluster.leader_name, *installed.servers):
-        result = _restart_server(context, cluster, member)
-        if result.outcome not in SUCCESSFUL or member.name not in agents.restartable(installed.agents):
-            return result
-        done.append(result)
-    agent = installed.agents[member.name]
-    if (refused := agents.request_restart(context, cluster, member, agent, login)) is not None:
-        return refused
-    if (missing := _await_all(context, cluster.scope, member, former=agent.running)) is not None:
-        unit = agent_advice.unit(cluster, member.name)
-        return MemberResult(member.name, RequestOutcome.FAILED, f"{missing}. On its host: journalctl -u {unit}")
-    text = "; ".join((*(each.text for each in done), "its agent runs the installed release"))
-    sentences = (*map(member_operations.describe, done), f"The agent on {member.name} runs the installed release now.")
-    return MemberResult(member.name, RequestOutcome.DONE, text, sentence=" ".join(sentences))
-
-
-def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -> MemberResult:
-    longest = member_operations.longest_restart(cluster.settings, cluster.settings.primary_start_timeout)
-    if member.name == cluster.leader_name:
-        until = Instant(context.clock.now() + longest)
-        moved = leader_restart.restart(context, cluster.scope, member, until)
-        return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it is not the leader any more")
-    result = member_operations.restart(context, cluster.scope, member, Restart(), longest)
-    if result.outcome is not RequestOutcome.DONE:
-        return result
-    if (missing := _await_all(context, cluster.scope, member)) is not None:
-        return MemberResult(member.name, RequestOutcome.FAILED, f"restarted, but {missing}")
-    sentence = f"The server on {member.name} was restarted, and streams again."
-    return MemberResult(member.name, RequestOutcome.DONE, "restarted, and streams again", sentence=sentence)
-
-
-def _await_all(context: CommandContext, scope: str, member: Member, former: str | None = None) -> str | None:
-    """Waits until the member's agent reports streaming and no member has a problem. Returns None, or why it timed out.
-
-    The answer must not come from an agent of the release `former`.
-    """
-    deadline = context.deadline(_STREAMS_WITHIN)
-    while True:
-        cluster = context.read_cluster(scope)
-        (status,) = member_operations.ask_status(context, [member])
-        picture = member_operations.read_picture(context, cluster)
-        shown = picture.members.get(member.name)
-        streams = status.answered and shown is not None and (shown.streams or not shown.expected.is_to_stream)
-        problems = list(availability.problems(picture))
-        problems = problems or list(availability.problems(pictures.draw(cluster)))  # the leader's agent goes by the keys
-        if former and outdated.agent(status).running in (former, ""):
-            problems.append(f"its agent still runs pgctl {former}" if status.answered else "its agent has not come back")
-        if streams and not problems:
-            return None
-        if context.clock.now() >= deadline:
-            return "; ".join(problems) or f"{member.name} does not stream"
-        context.wait_for_change(cluster, context.time_left(deadline, _POLL_INTERVAL))

@@ -68,7 +68,11 @@ class FakeAgent:
                 body = json.loads(text) if text else {}
                 agent.asked.append((self.command, self.path, body))
                 answer = agent.answers.get((self.command, self.path.partition("?detail=true")[0]), (404, "not told"))
+                before = agent.answers.get(("GET", "/patroni"))
                 status, found = answer(body) if callable(answer) else answer
+                if (self.command, self.path, status) == ("POST", "/restart", 200) and isinstance(before, tuple):
+                    before[1].pop("pending_restart", None)
+                    before[1].pop("pending_restart_reason", None)
                 data = (found if isinstance(found, str) else json.dumps(found)).encode()
                 self.send_response(status)
                 self.send_header("content-length", str(len(data)))
@@ -197,6 +201,7 @@ class FakeCluster:
                 "server_version": 160004,
                 "postmaster_start_time": "2030-01-01 00:00:00.000000+00:00",
                 "tags": fields.get("tags", {}),
+                **{key: fields[key] for key in ("pending_restart", "pending_restart_reason") if key in fields},
                 "patroni": {"version": "4.1.0", "scope": "prod", "name": name},
             }
             self.agent(name).answers["GET", "/patroni"] = (200, body)

@@ -68,6 +68,7 @@ def test_pending_restart_from_cron_is_quiet(prod: FakeCluster) -> None:
     assert (one.exit_code, one.stdout, one.stderr) == (0, "", "")
     assert prod.agent("c").changes() == [("POST", "/restart", {"restart_pending": True})]
     assert not prod.agent("a").changes() and not prod.agent("b").changes()
+    prod.member("c", pending_restart=True, pending_restart_reason=REASON)
     assert prod.run("restart", "--pending", "--force", "-v").stdout == "The server on c was restarted.\n"
 
 
@@ -256,8 +257,7 @@ def test_reinit_busy(prod: FakeCluster) -> None:
     assert "--force cancels it" in result.stdout
 
 
-def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) -> None:
-    monkeypatch.setattr("pgctl.cli.operations.members._POLL_INTERVAL", 0.0)
+def test_reinit_waits_until_another_server_runs(prod: FakeCluster) -> None:
     agent = prod.agent("b")
     explains = iter(
         [

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.cli.operations import outcome, switchover
+from pgctl.cli.operations import outcome, switchover_course
 from tests.unit.cli.fake_cluster import BUDGET
 
 
@@ -93,7 +93,7 @@ def move_to_b(prod):
 
 
 def test_a_switchover_that_leaves_a_standby_behind_is_no_success(prod, monkeypatch):
-    monkeypatch.setattr(switchover, "_REJOIN_TIMEOUT", 0.0)
+    monkeypatch.setattr(switchover_course, "_REJOIN_TIMEOUT", 0.0)
     on_request(prod, "a", "/switchover", lambda: move_to_b(prod))
     result = prod.run("switchover", "b", "--force")
     assert result.exit_code == 3 and "do not stream from it yet: c" in result.output

@@ -47,6 +47,7 @@ def test_nothing_is_restarted_while_a_member_has_failed_with_the_settings(fallen
 def test_somebody_can_insist(fallen_back):
     order = record_order(fallen_back)
     assert fallen_back.run("restart", "b", "--force").exit_code == 0
+    pend(fallen_back, "b", HUGE, pgctl=FAILED)
     assert fallen_back.run(*CRON, "--insist").exit_code == 0
     assert order == ["b", "b", "c", "a"]
     assert fallen_back.agent("a").changes() == [("POST", "/restart", {})]

@@ -1,15 +1,19 @@
 """`pgctl reinit`: replace a member's data by a new clone."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, outcome, permission
+from pgctl.cli.operations import forecast, jobs, outcome, permission
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
+from pgctl.cli.operations.jobs import JobState
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
+from pgctl.cli.operations.runner import Runner
 from pgctl.model import clone_plan
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
@@ -44,6 +48,33 @@ class Before(NamedTuple):
 
     status: PeerStatus
     attempt: Mapping[str, object] = nothing()
+
+
+@dataclass(frozen=True)
+class Reinitialization(Step[list[MemberResult]]):
+    """The step that has the members begin their clones, all at once."""
+
+    members: Sequence[Member]
+    body: Reinitialize
+    plans: Plans
+
+    def titles(self) -> tuple[str, str]:
+        return f"reinitialization of {', '.join(member.name for member in self.members)}", ""
+
+    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        return *(member.name for member in self.members), "reinit"
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
+        """A member may delete its data first only if it has planned that, and the operator was told."""
+        bodies = (self.body._replace(keep_data=each.name not in self.plans.data_go_first) for each in self.members)
+        calls = [ApiCall.of(each, operations.REINITIALIZE, body) for each, body in zip(self.members, bodies, strict=True)]
+        return [member_operations.read_answer(each) for each in context.client.call_all(calls, budget=context.budget(35.0))]
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> list[MemberResult]:
+        return [explain_result(answer) for answer in request.answers]
 
 
 @options.command("reinit")
@@ -95,14 +126,12 @@ def reinit(
         steps = [reinit_step(member.name, plans.at_risk.get(member.name)) for member in members]
         forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps, *risks)
     before = _read_before(context, members) if wait else {}
-    context.sent_requests.append(f"reinitialization of {listed}")
-    member_operations.note_withdrawal(context, cluster.scope, *(member.name for member in members), "reinit")
-    results = _request(context, members, body, plans)
+    results = Runner(context, cluster).take(Reinitialization(members, body, plans))
     if wait:
         started = [
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
         ]
-        final = member_operations.follow(context, started, lambda now, explained: compare(before[now.name], now, explained))
+        final = jobs.follow(context, cluster, started, lambda now, explained: compare(before[now.name], now, explained))
         ended = _await_streams(context, cluster, [final.get(result.member, result) for result in results])
         worded = [each.worded(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
         return context.print_output(member_operations.render(worded))
@@ -139,14 +168,6 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
             elif plan.data_go_first:
                 plans.data_go_first[result.member] = plan.data_go_first
     return plans
-
-
-def _request(context: CommandContext, members: Sequence[Member], body: Reinitialize, plans: Plans) -> list[MemberResult]:
-    """Sends the requests. A member may delete its data first only if it has planned that, and the operator was told."""
-    requests = {each.name: body._replace(keep_data=each.name not in plans.data_go_first) for each in members}
-    calls = [ApiCall.of(each, operations.REINITIALIZE, requests[each.name]) for each in members]
-    answers = context.client.call_all(calls, budget=context.budget(35.0))
-    return [explain_result(member_operations.read_answer(answer)) for answer in answers]
 
 
 def _risk(cluster: Cluster, member: Member) -> str:
@@ -201,7 +222,7 @@ def _only_started(result: MemberResult) -> MemberResult:
     return result.worded(RequestOutcome.DONE, sentence)
 
 
-def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
+def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> JobState:
     """Returns a member's progress. While the server from before the request runs, nothing has begun."""
     if not now.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"

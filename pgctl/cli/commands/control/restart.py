@@ -1,19 +1,23 @@
 """`pgctl restart`: restart servers one after another, the standbys' first and the leader's last."""
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission, restart_risks, rolling_restart
+from pgctl.cli.operations import forecast, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.fleet_restart import FleetRestart
-from pgctl.cli.operations.rolling_restart import RestartOptions
+from pgctl.cli.operations.procedure import Detail, Observation, Wait
+from pgctl.cli.operations.restart_turn import RestartOptions, current
+from pgctl.cli.operations.rolling_restart import RollingRestart
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
 from pgctl.model import restarts
@@ -66,10 +70,12 @@ def restart(
     if options.is_for_fleet(everything, patterns, words):
         return _restart_fleet(context, patterns, role, wanted, dry_run=dry_run)
     cluster, names = target.read_target(context, words)
-    chosen = target.select_members(cluster, names, role)
-    wanted = replace(wanted, leader_only=all(member.name == cluster.leader_name for member in chosen))
-    members = rolling_restart.select_members(cluster, chosen, wanted)
-    rolling_restart.check_no_failure(cluster, members, wanted)
+    chosen = {member.name for member in target.select_members(cluster, names, role)}
+    wanted = replace(wanted, leader_only=chosen <= {cluster.leader_name})
+    runner = Runner(context, cluster)
+    is_unattended = for_cron and not sys.stdout.isatty()
+    plan = runner.wait(partial(_plan, chosen, wanted, is_unattended), Detail.KEYS if at else Detail.STATUSES)
+    members = plan.members
     if not members:
         context.print_message(
             "No restart is pending." if wanted.pending else f"{cluster.scope} has no member with the role {role}."
@@ -78,22 +84,31 @@ def restart(
             context.print_message(f"In {cluster.scope} {held}: {restarts.LOWER_THERE_FIRST}.")
         context.print_output(member_operations.render((), already_printed=True))
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
-    down = {} if at else restart_risks.down_members(context, cluster, patient=for_cron and not sys.stdout.isatty())
+    down = {} if at else restart_forecast.down_members(context, runner.seen)
     if dry_run:
         permission.check(context, members, schema.RESTART)
-        context.warn(*rolling_restart.warnings(cluster, members, wanted, down))
-        return context.print_output(
-            forecast.render(cluster.scope, rolling_restart.predict(context, cluster, members, wanted, down))
-        )
+        context.warn(*restart_forecast.warnings(plan, down))
+        expected = restart_forecast.predict(context, plan, runner.seen, down)
+        return context.print_output(forecast.render(cluster.scope, expected))
     if wanted.force or context.quiet:
-        context.warn(*rolling_restart.warnings(cluster, members, wanted, down))
+        context.warn(*restart_forecast.warnings(plan, down))
     else:
-        rolling_restart.confirm(context, cluster, members, wanted, down)
-    results = rolling_restart.run(context, cluster, members, wanted)
+        restart_forecast.confirm(context, plan, runner.seen, down)
+    results = plan.run(context, runner)
     output = member_operations.render(results, already_printed=True)
     if output.code is ExitCode.DONE and at is None:
-        output = output._replace(code=rolling_restart.await_service(context, cluster, results))
+        output = output._replace(code=rolling_restart.await_service(context, plan.before, results))
     return context.print_output(output)
+
+
+def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, seen: Observation) -> Wait | RollingRestart:
+    """Returns the turns of the chosen members, by what they have just answered. Raises as `select_members` does."""
+    cluster = current(seen)
+    candidates = [member for member in target.select_members(cluster) if member.name in chosen]
+    members = rolling_restart.select_members(cluster, candidates, wanted)
+    rolling_restart.check_no_failure(cluster, members, wanted)
+    wait = restart_forecast.await_streams(seen) if members and is_unattended and wanted.scheduled_at is None else None
+    return wait or RollingRestart(cluster, members, wanted)
 
 
 def _restart_fleet(

@@ -4,22 +4,18 @@ A stopped cluster is one in maintenance mode whose servers are down. So it stays
 of a pause decide which server may start as the primary.
 """
 
-from collections.abc import Sequence
-
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, outcome
+from pgctl.cli.operations import forecast, outcome, stop_and_start
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.runner import Runner
 from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State
-from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused
+from pgctl.primitives.errors import ExitCode, RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
-from pgctl.rest.operations import Restart
 from pgctl.verdict import availability
 
 
@@ -39,18 +35,13 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         other_site.roles().warn_of_waiting_restart(context, found)
     if not force:
         forecast.confirm(context, found, f"Stop all servers of {found.scope}? Applications lose their connections.")
-    context.if_interrupted = "`pgctl stop` stops the other servers too, and `pgctl start` starts all."
-    found = _set_pause(context, found, True)
-    results: list[MemberResult] = []
-    for group in _in_turn(found):
-        results += member_operations.send(context, group, operations.STOP, DryRun(False))
-        if member_operations.exit_code(results) is not ExitCode.DONE:
-            context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
-            break
-    results += [
-        MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in membership.silent(found)
-    ]
-    context.read_until(found.scope, context.deadline(), lambda now: not _running(now, results), 1.0)
+    context.if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
+    runner = Runner(context, found)
+    results = [result for step in runner.run(stop_and_start.next_stop) for result in step]
+    if member_operations.exit_code(results) is not ExitCode.DONE:
+        context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
+    silent = membership.silent(runner.seen.keys)
+    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in silent]
     worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
     return context.print_output(member_operations.render(worded))
 
@@ -65,15 +56,9 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     """
     context.require_dcs()
     found = context.read_cluster(cluster)
-    context.if_interrupted = "Run the same command again."
-    results: list[MemberResult] = []
-    for group in _in_turn(found) if found.settings.pause else ():
-        down = [member for member in group if member.state != State.RUNNING]
-        within = member_operations.longest_restart(found.settings, found.settings.primary_start_timeout)
-        results += [_started(each) for each in member_operations.send(context, down, operations.RESTART, Restart(), within)]
-    if found.settings.pause:
-        _await_leader(context, found, results)
-        _set_pause(context, context.read_cluster(found.scope), False)
+    context.if_interrupted = stop_and_start.AFTER_PARTIAL_START
+    steps = Runner(context, found).run(stop_and_start.next_start) if found.settings.pause else ()
+    results = [result for step in steps for result in step]
     code = member_operations.exit_code(results)
     if code is ExitCode.DONE:
         code = outcome.confirm(context, found, [result.member for result in results])
@@ -102,49 +87,4 @@ def _check(context: CommandContext, cluster: Cluster) -> None:
             "nothing was stopped",
             detail=" ".join(map(member_operations.describe, refused)),
             hint=hint if any(each.is_unsupported for each in refused) else "",
-        )
-
-
-def _in_turn(cluster: Cluster) -> tuple[list[Member], list[Member]]:
-    """Returns the primary or the member that was it, and then the others."""
-    first = [each for each in cluster.members if each.name == cluster.leader_name or each.role not in (Role.REPLICA, None)]
-    return first, [each for each in cluster.members if each not in first]
-
-
-def _set_pause(context: CommandContext, cluster: Cluster, paused: bool) -> Cluster:
-    """Returns the cluster once all agents follow. Raises PgctlError if they do not."""
-    if cluster.settings.pause is not paused:
-        settings_operations.change(context, cluster, {"pause": paused or None}, "pause" if paused else "resume")
-
-    def late(now: Cluster) -> str:
-        return ", ".join(member.name for member in now.members if member.pause is not paused)
-
-    now = context.read_until(cluster.scope, context.deadline(2 * cluster.settings.loop_wait + 10), lambda now: not late(now))
-    if late(now):
-        raise PgctlError(f"{late(now)} has not followed the change of maintenance mode", hint=context.if_interrupted)
-    return now
-
-
-def _running(cluster: Cluster, results: Sequence[MemberResult]) -> bool:
-    """Whether the DCS still shows a server as running that has stopped."""
-    stopped = {result.member for result in results if result.outcome in SUCCESSFUL}
-    return any(member.name in stopped and member.state != State.STOPPED for member in cluster.members)
-
-
-def _started(result: MemberResult) -> MemberResult:
-    started = result._replace(text="started", sentence=f"The server on {result.member} was started.")
-    return started if result.outcome is RequestOutcome.DONE else result
-
-
-def _await_leader(context: CommandContext, cluster: Cluster, results: Sequence[MemberResult]) -> None:
-    """Raises PgctlError if no primary runs. A standby cluster has none, and any of its servers may become the leader."""
-    if cluster.settings.standby_cluster is not None:
-        return
-    now = context.read_until(cluster.scope, context.deadline(), lambda now: membership.is_leading(now.leader_member), 1.0)
-    if not membership.is_leading(now.leader_member):
-        failed = [member_operations.describe(each) for each in results if each.outcome not in SUCCESSFUL]
-        raise PgctlError(
-            "the primary has not started, so the cluster stays in maintenance mode",
-            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent(now)))),
-            hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
         )

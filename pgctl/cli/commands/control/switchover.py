@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, outcome, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover as switchover_operations
-from pgctl.cli.operations.switchover import SwitchoverResult
+from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import failover_checks, sites
@@ -150,7 +150,7 @@ def _request(
     output = render(cluster.scope, action, request, result)
     if result.result == "done":
         # After a failover the former primary may need a rewind or a clone, which is not part of the result.
-        expected_back = statuses.keys() - {switchover_operations.leader_without_dcs(cluster, statuses)}
+        expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
         is_incomplete = request.switchover and any(statuses[name].answered for name in result.late if name in expected_back)
         followers = tuple(member for member in cluster.members if member.name not in result.late)
         code = ExitCode.UNKNOWN if is_incomplete else outcome.confirm(context, cluster._replace(members=followers))

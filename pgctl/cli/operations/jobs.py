@@ -1,0 +1,45 @@
+"""Follows members through long work, such as a clone or a restore, until each has ended."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Observation, Wait
+from pgctl.cli.operations.runner import Runner
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
+
+JobState = tuple[RequestOutcome, str]
+"""An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
+Judge = Callable[[PeerStatus, Mapping[str, object]], JobState]
+"""It reads the state of a member's work from its status and its explanation."""
+WITHOUT_NEWS = 90.0
+"""Seconds after which the command stops waiting for a member that does not answer or does not begin."""
+
+
+def follow(context: CommandContext, cluster: Cluster, members: Sequence[Member], judge: Judge) -> dict[str, MemberResult]:
+    """Waits until each member is done or has failed, and returns the results by name.
+
+    The outcome is unknown for a member that stays unreachable or does not begin.
+    """
+    runner = Runner(context, cluster)
+    results: dict[str, MemberResult] = {}
+    while waiting := [member for member in members if member.name not in results]:
+        results |= runner.wait(partial(_ended, judge), explained=waiting)
+    return results
+
+
+def _ended(judge: Judge, seen: Observation) -> Wait | dict[str, MemberResult]:
+    """Returns the results as soon as any member has one, because its agent may try again and hide a failure."""
+    states = {name: judge(seen.answer(name), explanation) for name, explanation in seen.explanations.items()}
+    results = {name: MemberResult(name, outcome, text) for name, (outcome, text) in states.items()}
+    under_way = (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
+    if ended := {name: result for name, result in results.items() if result.outcome not in under_way}:
+        return ended
+    notes = {name: result.text for name, result in results.items()}
+    is_at_work = any(result.outcome is RequestOutcome.STARTED for result in results.values())
+    reason = f"the work on {', '.join(results)} has not ended"
+    wait = seen.wait("job", reason, WITHOUT_NEWS, is_at_work=is_at_work, notes=notes)
+    return wait or {name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()}

@@ -1,0 +1,173 @@
+"""What a person should know before servers restart: the steps, their cost, and which other members are down."""
+
+from collections.abc import Mapping, Sequence
+
+from pgctl.cli import own_hosts
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import forecast, leader_restart, procedure
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Observation, Step, Wait
+from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
+from pgctl.cli.operations.rolling_restart import RollingRestart
+from pgctl.cli.output import times
+from pgctl.model import membership, restarts, states, sync_eligibility
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.forecast import Forecast, cautions, of_restart
+from pgctl.model.member import Member, State
+from pgctl.primitives.units import show_list
+
+_RECONNECT_WITHIN = 10.0
+"""Seconds for a standby to stream again after a restart. It reports that within another `loop_wait`."""
+
+
+# --- members that are down --------------------------------------------------------------------------------------------
+
+
+def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
+    """Returns a sentence for each member that is down, by name. A server that is being restarted does not count."""
+    cluster = current(seen)
+    down = {name: f"{name} is unreachable" for name in (*membership.silent(cluster), *_lost_hosts(context, cluster))}
+    for member in cluster.members:
+        if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
+            down[member.name] = f"{member.name} {states.predicate(member.state)}"
+    return down | {name: f"{name} does not stream" for name in _not_streaming(seen)}
+
+
+def unreachable(seen: Observation) -> dict[str, str]:
+    """Returns why members have not answered. A host that has just failed keeps its key in the DCS for a ttl."""
+    silent = (each for each in seen.reading.answers if not each.answered and not each.refused)
+    return {each.name: each.why_unreachable for each in silent}
+
+
+def await_streams(seen: Observation) -> Wait | None:
+    """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no mail."""
+    names = _not_streaming(seen)
+    longest = _RECONNECT_WITHIN + seen.keys.settings.loop_wait
+    return seen.linger("streams", f"{names[0]} does not stream", longest) if names else None
+
+
+def _not_streaming(seen: Observation) -> list[str]:
+    """Returns the running standbys that should stream and do not. While the leader's server is down, none can."""
+    if not membership.is_leading(seen.picture.cluster.leader_member):
+        return []
+    return [each.name for each in seen.picture.standbys if each.lacks_stream]
+
+
+def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
+    """Returns the hosts of `pgctl setup` whose etcd does not answer and whose member has no key.
+
+    The DCS forgets a lost member after `member_slots_ttl`, long before a weekly cron job runs, but etcd still lists it.
+    """
+    hosts, _ = own_hosts.read_etcd_members(context)
+    return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
+
+
+def warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
+    """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
+    cluster = restart.before
+    moves = restart.options.switchover and cluster.leader_member in restart.members
+    replaced = cautions(cluster, FailoverRequest(cluster.leader_name)) if moves else ()
+    return (*_without_them(cluster, restart.members, down), *replaced)
+
+
+def _without_them(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
+    """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
+    names = {member.name for member in restarted} - down.keys()
+    if not down or not names:
+        return ()
+    leader = cluster.leader_name
+    standbys = [each.name for each in cluster.members if each.name not in down and each.name != leader]
+    sentences = [f"{show_list([down[name] for name in sorted(down)])}."]
+    if len(standbys) == 1 and standbys[0] in names:
+        sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
+    if not standbys and leader in names:
+        sentences.append(f"No standby can take over if the server on {leader} does not start again.")
+    elif leader in names:
+        sentences.append(f"The primary on {leader} is restarted all the same.")
+    return (" ".join(sentences),)
+
+
+def _blocks_commits(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> str | None:
+    """Returns the standby whose restart makes commits wait, because strict synchronous mode has no other one."""
+    if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
+        return None
+    standbys = [each for each in cluster.members if each.name not in down and each.name != cluster.leader_name]
+    able = [each.name for each in standbys if sync_eligibility.may_be_synchronous(each)]
+    return able[0] if len(able) == 1 and able[0] in {member.name for member in restarted} else None
+
+
+# --- the steps --------------------------------------------------------------------------------------------------------
+
+
+def confirm(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> None:
+    """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
+    cluster = restart.before
+    options = restart.options
+    silent = {} if options.scheduled_at else unreachable(seen)
+    down = {**{name: f"{name} is unreachable" for name in silent}, **down}
+    expected = _expected(restart, seen, silent, down)
+    lines = [*expected.steps, expected.writes.text]
+    leader = cluster.leader_member
+    standbys = [member for member in cluster.members if member != leader and member.name not in down]
+    may_switch = standbys and not options.scheduled_at and not restarts.lowers(leader)
+    if leader in restart.members and may_switch and not options.switchover:
+        lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
+    question = _question(restart.members, options, cluster.leader_name)
+    forecast.confirm(context, cluster, question, *lines, warnings=warnings(restart, down))
+
+
+def _question(members: Sequence[Member], options: RestartOptions, leader: str | None) -> str:
+    names = ", ".join(member.name for member in members)
+    order = " in this order" if len(members) > 1 else ""
+    moves = options.switchover and leader in {member.name for member in members}
+    handover = f"; {leader} switches over first" if moves else ""
+    return f"Restart {names}{order}{_when(options)}{_conditions(options)}{handover}?"
+
+
+def _when(options: RestartOptions) -> str:
+    return f" at {times.to_text(options.scheduled_at)}" if options.scheduled_at else ""
+
+
+def _conditions(options: RestartOptions) -> str:
+    pending = " if a restart is pending then" if options.pending and options.scheduled_at else ""
+    return pending + (f" if older than {options.version}" if options.version else "")
+
+
+def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Forecast:
+    """The answer to --dry-run."""
+    options = restart.options
+    unready = forecast.unready(context, restart.members, busy=options.scheduled_at is None)
+    if options.scheduled_at and not options.force:
+        scheduled = [member.name for member in restart.members if member.scheduled_restart]
+        unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
+    found = _expected(restart, seen, unready, down)
+    moves = options.switchover and restart.before.leader_member in restart.members
+    why = leader_restart.blocker(seen) if moves else None
+    is_new = why is not None and not any(why in problem for problem in found.problems)
+    return found._replace(problems=(*found.problems, why)) if why and is_new else found
+
+
+def _expected(restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]) -> Forecast:
+    """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` are of no help."""
+    cluster = restart.before
+    options = restart.options
+
+    def success(step: Step[Turn]) -> Turn:
+        assert isinstance(step, RestartServer)
+        outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
+        return Turn.of(MemberResult(step.member.name, outcome), step.member)
+
+    turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
+    skipped = {
+        each.result.member: f"is skipped: {each.result.text}" for each in turns if each.result.outcome not in SUCCESSFUL
+    }
+    expected = of_restart(
+        cluster, restart.members, {**skipped, **unready}, _when(options), _conditions(options), moves=options.switchover
+    )
+    standby = _blocks_commits(cluster, restart.members, down)
+    if standby is None:
+        return expected
+    commits = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
+    text = f"{expected.writes.text} {commits}" if cluster.leader_member in restart.members else commits
+    return expected._replace(writes=expected.writes._replace(text=text))

@@ -1,0 +1,268 @@
+"""One member's turn in a restart of several: when it may begin, and how it ends. Only `send` does I/O.
+
+Runs that begin at the same time, such as cron jobs on each host, go through the members together. Each run asks the same
+member, which restarts once and answers the other runs that nothing is pending.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
+
+from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
+from pgctl.cli.operations import jobs, runner
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
+from pgctl.model import restarts, states
+from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.model.member import Member, State
+from pgctl.primitives.units import parse_duration, parse_seconds
+from pgctl.rest import operations
+from pgctl.rest.client import PendingCall
+from pgctl.rest.operations import Restart
+
+_AWAITING_RESTART = "waiting for the end of its restart"
+
+
+@dataclass(frozen=True, slots=True)
+class RestartOptions:
+    """Which servers, when, and on which conditions."""
+
+    any_one: bool = False
+    version: str | None = None
+    pending: bool = False
+    timeout: str | None = None
+    force: bool = False
+    switchover: bool = False
+    insist: bool = False
+    scheduled_at: datetime | None = None
+    leader_only: bool = False
+    """The user has chosen the leader and no standby, so none is expected to try a change before it."""
+
+    @property
+    def request(self) -> Restart:
+        return Restart(
+            restart_pending=self.pending and not self.insist,
+            postgres_version=self.version,
+            schedule=self.scheduled_at.isoformat() if self.scheduled_at else None,
+            timeout=self.timeout and _for_agent(self.timeout),
+        )
+
+    def longest_restart(self, cluster: Cluster) -> float:
+        """Returns the seconds that a member may take to answer."""
+        start_timeout = parse_duration(self.timeout) if self.timeout else cluster.settings.primary_start_timeout
+        return member_operations.longest_restart(cluster.settings, start_timeout)
+
+
+def _for_agent(duration: str) -> str | float:
+    """Converts a duration such as `5m` to seconds, because agents read only PostgreSQL's units."""
+    try:
+        parse_seconds(duration)
+    except ValueError:
+        return math.ceil(parse_duration(duration))
+    return duration
+
+
+class Turn(NamedTuple):
+    """This is how a member's turn has ended."""
+
+    result: MemberResult
+    why_stop: str | None = None
+    """Why no further server is restarted."""
+    tried: frozenset[tuple[str, str]] = frozenset()
+    """The server was restarted while these `restarts.changes` were pending."""
+
+    @classmethod
+    def skipped(cls, name: str, why: str, *, stops: bool = False) -> "Turn":
+        return cls(MemberResult(name, RequestOutcome.SKIPPED, why), why if stops else None)
+
+    @classmethod
+    def not_needed(cls, name: str, status: int | None = None) -> "Turn":
+        """Returns the turn of a member that does not meet the conditions of the restart, such as --pending."""
+        text = "nothing to do: the conditions are not met"
+        sentence = f"The server on {name} does not need a restart."
+        return cls(MemberResult(name, RequestOutcome.ALREADY, text, status, sentence=sentence))
+
+    @classmethod
+    def of(cls, result: MemberResult, before: Member | None = None) -> "Turn":
+        """Returns the turn with that result, of a member that was as in `before` when it was asked."""
+        if result.answer is ApiAnswer.WITHDRAWN:
+            return cls(result, f"the restart of {result.member} was withdrawn")
+        if left_down(result):
+            return cls(result, f"{result.member} did not come up as configured")
+        was_restarted = result.outcome is RequestOutcome.DONE
+        return cls(result, tried=restarts.changes(before) if before and was_restarted else frozenset())
+
+
+def left_down(result: MemberResult) -> bool:
+    """Whether the server may have been stopped and not started again."""
+    return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
+
+
+def current(seen: Observation) -> Cluster:
+    """Returns the cluster with the states and pending restarts that the members have just reported."""
+    return restarts.with_answers(seen.picture.cluster, seen.reading.by_name)
+
+
+def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
+    """Waits while a server restarts on another request. Returns why no server is to restart if that one stays down."""
+    cluster = current(seen)
+    awaited = restarts.awaited(cluster, seen.restarted)
+    if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
+        awaited += [each.name for each in cluster.members if each.state in restarts.IN_TRANSITION]
+    for name in awaited:
+        answer = seen.answer(name)
+        may_retry_forever = name not in seen.restarted or (answer.patroni and answer.state == State.STARTING)
+        patience = restarts.longest_start(cluster) if may_retry_forever else options.longest_restart(cluster)
+        subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
+        wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
+        return wait or f"{name} did not come up again"
+    down = restarts.left_down(cluster, seen.restarted)
+    return None if down is None else f"{down} did not come up again"
+
+
+@dataclass(frozen=True)
+class RestartServer(Step[Turn]):
+    """The step that restarts one server in its place, after the `earlier` turns and before those of the `later` members."""
+
+    member: Member
+    options: RestartOptions
+    earlier: Sequence[Turn] = ()
+    later: Sequence[str] = ()
+
+    def titles(self) -> tuple[str, str]:
+        return f"restart of {self.member.name}", f"restart of {', '.join(self.later)}" if self.later else ""
+
+    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        return self.member.name, "restart"
+
+    # --- the precondition ---
+
+    def precondition(self, seen: Observation) -> Wait | Turn | None:
+        name = self.member.name
+        obstacle = next((each.why_stop for each in self.earlier if each.why_stop), None) or await_others(seen, self.options)
+        if obstacle is not None:
+            return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
+        cluster = current(seen)
+        if self.options.pending and not self.options.insist and (why := restarts.blocker(cluster)) is not None:
+            return Turn.skipped(name, why)
+        member = cluster.member(name)
+        if member is None:
+            return None
+        if self.options.pending and self.options.insist and not member.pending_restart:
+            return Turn.not_needed(name)
+        return self._await_trial(seen, member) or self._await_lowered_limits(seen, member)
+
+    def _await_trial(self, seen: Observation, member: Member) -> Turn | None:
+        """Keeps the primary from being the first to try a change that a standby could have tried."""
+        cluster = current(seen)
+        standbys = [each for each in cluster.members if each.name != member.name]
+        untried = restarts.changes(member)
+        is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
+        if member.name != cluster.leader_name or not untried or is_exempt:
+            return None
+        for standby in standbys:
+            tried = {change for each in self.earlier if each.result.member == standby.name for change in each.tried}
+            if restarts.serves(seen.answer(standby.name)) and not restarts.shares(
+                restarts.changes(standby) - tried, untried
+            ):
+                return None
+        return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
+
+    def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
+        """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""
+        cluster = current(seen)
+        if restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
+            notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
+            longest = restarts.REPLAY_WITHIN + cluster.settings.loop_wait
+            if wait := seen.linger("replay", f"{member.name} has WAL to replay", longest, notes=notes):
+                return wait
+        is_last_turn = member.name not in self.later
+        if not (self.options.pending and is_last_turn and restarts.in_vain(member.pending_restart_reason)):
+            return None
+        first = "is restarted" if restarts.shrinking(cluster.leader_member) else "has less, and that is replayed here"
+        return Turn.skipped(member.name, f"{', '.join(restarts.waiting(member))} cannot be lowered until the leader {first}")
+
+    # --- the request, and the end condition ---
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
+        timeout = self.options.longest_restart(seen.keys)
+        return (runner.ask(context, self.member, operations.RESTART, self.options.request, timeout),)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(explained=(self.member,) if request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED else ())
+
+    def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
+        name = self.member.name
+        (answer,) = request.answers
+        if answer.answer is ApiAnswer.CONDITIONS_UNMET:
+            return self._await_own_answer(seen, answer) if self.options.pending else Turn.not_needed(name, answer.status)
+        if answer.answer is ApiAnswer.BUSY and self.options.pending:
+            wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
+            return Again(wait) if wait else Turn.of(answer)
+        result = _follow_job(seen, request) if answer.answer is ApiAnswer.RESTART_UNFINISHED else answer
+        if isinstance(result, Wait):
+            return result
+        before = restarts.with_answers(request.keys, request.before.by_name).member(name)
+        return Turn.of(_in_words(result), before)
+
+    def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Turn:
+        """Believes "nothing to do" once the member serves. Patroni says the same while another run starts its server."""
+        name = self.member.name
+        status = seen.answer(name)
+        if restarts.serves(status):
+            return Turn.not_needed(name, answer.status)
+        text = states.predicate(status.state) if status.answered else status.why_unreachable
+        longest = restarts.longest_start(seen.keys)
+        may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
+        if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):
+            return wait
+        return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
+
+
+def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
+    """Returns whether a standby of Patroni is behind the leader's last start. Patroni does not say that a limit waits."""
+    leader = seen.since("replay").reading.by_name.get(seen.keys.leader_name or "")
+    own = seen.answer(standby.name)
+    if leader is None or leader.lsn is None or leader.name == standby.name or leader.report.pending_restart:
+        return False
+    return own.patroni and restarts.serves(own) and restarts.may_shrink(standby) and (own.replayed or 0) < leader.lsn
+
+
+def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
+    """Follows a restart that has outlasted its request, until an event has its result."""
+    (answer,) = request.answers
+    name = answer.member
+    explanation = seen.explanations[name]
+    job = member_operations.job(explanation)
+    if job is not None or not explanation:
+        note = member_operations.step(explanation) or job or "its agent does not answer"
+        if wait := seen.wait("job", f"{name} restarts", jobs.WITHOUT_NEWS, is_at_work=job is not None, notes={name: note}):
+            return wait
+    new_events = _restart_events(seen.keys, name) - _restart_events(request.keys, name)
+    event = min(new_events, key=lambda each: each.at, default=None)
+    if event is None:
+        wait = seen.wait("event", f"{name} has not reported its restart", DEFAULT_TIMEOUT)
+        return wait or answer._replace(outcome=RequestOutcome.UNKNOWN)
+    if event.failed:
+        text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
+        return MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
+    return MemberResult(name, RequestOutcome.DONE, "restarted successfully")
+
+
+def _restart_events(cluster: Cluster, name: str) -> set[Event]:
+    member = cluster.member(name)
+    return {event for event in (member.recent_events if member else ()) if event.what == "restart"}
+
+
+def _in_words(result: MemberResult) -> MemberResult:
+    name = result.member
+    if result.answer is ApiAnswer.WITHDRAWN:
+        return result._replace(sentence=f"The restart of {name} was withdrawn.")
+    if result.answer is ApiAnswer.RESTART_FAILED:
+        return result._replace(sentence=f"The server on {name} failed to restart: {member_operations.ending(result)}")
+    return result.worded(RequestOutcome.DONE, f"The server on {name} was restarted.")

@@ -1,0 +1,184 @@
+"""Carries out the steps of a `procedure`: it reads the cluster, sends requests, waits, and shows the progress.
+
+It also keeps up to date what Ctrl-C reports. It decides nothing.
+"""
+
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import dcs_poll, survey
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, Wait
+from pgctl.model import restarts
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.rest.client import ApiCall, PendingCall
+from pgctl.rest.operation import Operation, Q
+from pgctl.verdict.reading import Reading
+
+# A change in the DCS ends a pause at once. What only members say has to be polled, and most waits are short.
+_FIRST_PAUSE = Seconds(0.25)
+_LATER_PAUSE = Seconds(1.0)
+_SHORT_WAIT = 5.0
+
+
+class Runner:
+    """This is one run of a procedure on one cluster. `seen` is its latest observation."""
+
+    def __init__(self, context: CommandContext, cluster: Cluster, answers: Iterable[PeerStatus] = ()) -> None:
+        """Begins with what the command has read already."""
+        self._context = context
+        time_limit = None if context.options.timeout is None else context.deadline()
+        reading = Reading(cluster.scope, self._wall_time(), cluster, answers=tuple(answers))
+        self.seen = Observation(reading, context.clock.now(), time_limit)
+
+    def run(
+        self, procedure: Procedure[R], report: Callable[[R], None] = lambda _: None, detail: Detail = Detail.STATUSES
+    ) -> list[R]:
+        """Takes the steps that the procedure chooses, calls `report` with each result, and returns all results.
+
+        While a precondition waits, the step is chosen again from each reading, so it is always one for the present cluster.
+        """
+        results: list[R] = []
+
+        def choose(seen: Observation) -> Wait | Step[R] | R | None:
+            step = procedure(seen, results)
+            obstacle = None if step is None else step.precondition(seen)
+            return step if obstacle is None else obstacle
+
+        while (chosen := self._poll(self._noting_restarts(choose), lambda: Sources(detail))) is not None:
+            result = self._carry_out(chosen) if isinstance(chosen, Step) else chosen
+            if isinstance(result, Again):
+                self._show(result.wait)
+                self._context.clock.sleep(_FIRST_PAUSE)
+                continue
+            self._context.withdrawal = ""
+            self.seen = replace(self.seen, waits={})
+            results.append(result)
+            report(result)
+        return results
+
+    def wait(
+        self,
+        condition: Callable[[Observation], Wait | R],
+        detail: Detail = Detail.STATUSES,
+        explained: Sequence[Member] = (),
+    ) -> R:
+        """Reads the cluster until the condition gives a result, and returns that."""
+        result = self._poll(self._noting_restarts(condition), lambda: Sources(detail, explained))
+        self.seen = replace(self.seen, waits={})
+        return result
+
+    def take(self, step: Step[R]) -> R:
+        """Takes the only step of a procedure, on the strength of what the command has read and checked."""
+        result = self._carry_out(step)
+        assert not isinstance(result, Again), "only `run` can choose again"
+        return result
+
+    def _carry_out(self, step: Step[R]) -> R | Again:
+        context = self._context
+        requested, not_begun = step.titles()
+        if requested:
+            context.sent_requests[:] = [requested]
+            context.not_begun = not_begun
+            context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
+        self._note_withdrawal(step, None)
+        sent_at = context.clock.now()
+        sent = step.send(context, self.seen)
+        answers = () if isinstance(sent, PendingCall) else sent
+        request = SentRequest(sent_at, self.seen.reading, answers, was_answered_at_once=bool(answers))
+        printed: set[str] = set()
+
+        def sources() -> Sources:
+            nonlocal request
+            # The answer is taken before the reading, so that the reading is never the older of the two.
+            if isinstance(sent, PendingCall) and (answer := sent.answer(Seconds(0.001))) is not None:
+                request = request._replace(answers=(member_operations.read_answer(answer),))
+            return step.sources(self.seen, request)
+
+        def end(seen: Observation) -> Wait | Again | R:
+            self._note_withdrawal(step, request)
+            for key, sentence in step.phases(seen, request).items():
+                if key not in printed:
+                    printed.add(key)
+                    context.print_message(f"{seen.now - sent_at:6.1f}s  {sentence}")
+            return step.end(seen, request)
+
+        return self._poll(end, sources)
+
+    def _noting_restarts(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
+        """Has the observations remember who restarts. No request of this run is under way, so that is somebody else's."""
+
+        def noting(seen: Observation) -> R:
+            self.seen = replace(seen, restarted=seen.restarted | restarts.restarting(seen.picture.cluster))
+            return condition(self.seen)
+
+        return noting
+
+    def _poll(self, condition: Callable[[Observation], Wait | R], sources: Callable[[], Sources]) -> R:
+        context = self._context
+        began = context.clock.now()
+        while isinstance(found := condition(self._observe(sources())), Wait):
+            self._show(found)
+            pause = _FIRST_PAUSE if context.clock.now() - began < _SHORT_WAIT else _LATER_PAUSE
+            if self.seen.store_error is None:
+                context.wait_for_change(self.seen.keys, pause)
+            else:
+                context.clock.sleep(pause)
+        context.print_status("")
+        return found
+
+    def _show(self, wait: Wait) -> None:
+        self.seen = replace(self.seen, waits={**self.seen.waits, wait.subject: wait.progress})
+        for name, note in wait.notes.items():
+            self._context.print_progress(name, note)
+        self._context.print_status(f"waiting, because {wait.reason}")
+
+    def _observe(self, sources: Sources) -> Observation:
+        context = self._context
+        keys = self.seen.keys
+        store_error = None
+        try:
+            keys = context.read_cluster(keys.scope)
+        except StoreUnreachable as error:
+            store_error = error
+        reading = self._with_answers(keys, sources)
+        documents = member_operations.explain(context, *sources.explained)
+        explanations = {str(member.name): each for member, each in zip(sources.explained, documents, strict=True)}
+        now = context.clock.now()
+        self.seen = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
+        return self.seen
+
+    def _with_answers(self, keys: Cluster, sources: Sources) -> Reading:
+        if sources.detail is Detail.VERDICT:
+            return survey.with_answers(self._context, keys, poll_dcs=dcs_poll.skip)
+        reading = Reading(keys.scope, self._wall_time(), keys)
+        if sources.detail is Detail.KEYS:
+            return reading
+        asked = {each.name: each for each in (*sources.explained, *keys.members)}
+        return replace(reading, answers=member_operations.ask_status(self._context, list(asked.values())))
+
+    def _wall_time(self) -> datetime:
+        return datetime.fromtimestamp(self._context.clock.wall(), UTC)
+
+    def _note_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
+        words = step.withdrawal(self.seen, request)
+        command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *words))
+        self._context.withdrawal = f"Until the server begins to stop, `{command}` withdraws it." if words else ""
+
+
+def ask(context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float) -> MemberResult:
+    """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
+    pending = context.client.begin(ApiCall.of(member, operation, request), budget=context.budget(timeout))
+    while (answer := pending.answer(_LATER_PAUSE)) is None:
+        if not context.quiet and (waits := member_operations.step(member_operations.explain(context, member)[0])):
+            context.print_progress(member.name, waits)
+    return member_operations.read_answer(answer)

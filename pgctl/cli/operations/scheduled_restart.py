@@ -1,0 +1,65 @@
+"""The step that has a member's agent restart its server at a later time."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
+from pgctl.cli.operations.restart_turn import RestartServer, Turn
+from pgctl.cli.output import times
+from pgctl.rest import operations
+from pgctl.rest.operations import Restart
+
+_UNKNOWN_FIELD = 400
+_ALREADY_SCHEDULED = 409
+
+
+@dataclass(frozen=True)
+class ScheduleRestart(RestartServer):
+    """Each agent waits for the members that go before it, and checks the conditions when the time has come."""
+
+    def precondition(self, seen: Observation) -> Wait | Turn | None:
+        why_stop = next((each.why_stop for each in self.earlier if each.why_stop), None)
+        return None if why_stop is None else Turn.skipped(self.member.name, why_stop, stops=True)
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
+        """Returns a second answer if the agent does not know about turns, and was asked again without."""
+
+        def ask(request: Restart) -> MemberResult:
+            timeout = self.options.longest_restart(seen.keys)
+            return member_operations.call(context, self.member, operations.RESTART, request, timeout)
+
+        if self.options.force and self.member.scheduled_restart:
+            member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
+        first = ask(self.options.request._replace(in_turn=self._takes_turns))
+        if not self._takes_turns or first.status != _UNKNOWN_FIELD:
+            return (first,)
+        second = ask(self.options.request)
+        if second.outcome is RequestOutcome.SCHEDULED:
+            context.warn(
+                f"{second.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
+                f"Give it a time of its own: `pgctl restart {second.member} --force --scheduled TIME`."
+            )
+        return first, second
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Turn:
+        assert self.options.scheduled_at is not None
+        answer = request.answers[-1]
+        if answer.status == _ALREADY_SCHEDULED:
+            return Turn(answer._replace(text="another restart is scheduled; --force replaces it"))
+        if answer.outcome is not RequestOutcome.SCHEDULED:
+            return Turn.of(answer)
+        at = times.to_text(self.options.scheduled_at)
+        when = f"in its turn, from {at} on" if self._takes_turns and len(request.answers) == 1 else f"at {at}"
+        return Turn(
+            answer._replace(text=f"restarts at {at}", sentence=f"The server on {answer.member} will restart {when}.")
+        )
+
+    @property
+    def _takes_turns(self) -> bool:
+        return bool(self.earlier or self.later)

@@ -1,0 +1,147 @@
+"""The procedures that stop all servers of a cluster, and start them again. The primary goes first in both."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
+from pgctl.model import membership
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member, Role, State
+from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.rest import operations
+from pgctl.rest.operation import DryRun
+from pgctl.rest.operations import Restart
+
+Results = Sequence[MemberResult]
+"""A step has a result for each member whose server it has stopped or started."""
+AFTER_PARTIAL_STOP = "`pgctl stop` stops the other servers too, and `pgctl start` starts all."
+AFTER_PARTIAL_START = "Run the same command again."
+
+
+def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | None:
+    """Returns the next step of `pgctl stop`. The standbys keep running unless the primary has stopped."""
+    match done:
+        case []:
+            return ChangeMaintenanceMode(turns_on=True)
+        case [_]:
+            return StopServers(_primaries(seen.keys))
+        case [_, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
+            return StopServers(_others(seen.keys, primaries))
+    return None
+
+
+def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | None:
+    """Returns the next step of `pgctl start`, in a cluster that is in maintenance mode."""
+    cluster = seen.picture.cluster
+    match done:
+        case []:
+            return StartServers(_not_running(_primaries(cluster)))
+        case [primaries]:
+            return StartServers(_not_running(_others(cluster, primaries)))
+        case [primaries, standbys]:
+            return ResumeWithPrimary(turns_on=False, started=(*primaries, *standbys))
+    return None
+
+
+def _primaries(cluster: Cluster) -> list[Member]:
+    """Returns the primary, or the member that was it."""
+    return [each for each in cluster.members if each.name == cluster.leader_name or each.role not in (Role.REPLICA, None)]
+
+
+def _others(cluster: Cluster, asked: Results) -> list[Member]:
+    return [each for each in cluster.members if all(each.name != result.member for result in asked)]
+
+
+def _not_running(members: Sequence[Member]) -> list[Member]:
+    return [each for each in members if each.state != State.RUNNING]
+
+
+@dataclass(frozen=True)
+class ChangeMaintenanceMode(Step[Results]):
+    """The step ends once all agents follow. It raises PgctlError if they do not."""
+
+    turns_on: bool
+
+    def send(self, context: CommandContext, seen: Observation) -> Results:
+        if seen.keys.settings.pause is not self.turns_on:
+            action = "pause" if self.turns_on else "resume"
+            settings_operations.change(context, seen.keys, {"pause": self.turns_on or None}, action)
+        return ()
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
+        late = ", ".join(member.name for member in seen.keys.members if member.pause is not self.turns_on)
+        if not late:
+            return ()
+        problem = f"{late} has not followed the change of maintenance mode"
+        if wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10):
+            return wait
+        raise seen.store_error or PgctlError(problem, hint=AFTER_PARTIAL_STOP if self.turns_on else AFTER_PARTIAL_START)
+
+
+@dataclass(frozen=True)
+class ResumeWithPrimary(ChangeMaintenanceMode):
+    """The step turns automatic failover on again once the primary runs. It raises PgctlError if none does."""
+
+    started: Results
+
+    def precondition(self, seen: Observation) -> Wait | None:
+        needs_no_primary = seen.keys.settings.standby_cluster is not None  # any of its servers may become the leader
+        if needs_no_primary or membership.is_leading(seen.keys.leader_member):
+            return None
+        if wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT):
+            return wait
+        failed = [member_operations.describe(each) for each in self.started if each.outcome not in SUCCESSFUL]
+        raise seen.store_error or PgctlError(
+            "the primary has not started, so the cluster stays in maintenance mode",
+            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent(seen.keys)))),
+            hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
+        )
+
+
+@dataclass(frozen=True)
+class StopServers(Step[Results]):
+    """The step stops these servers at once, and ends when the DCS shows that."""
+
+    members: Sequence[Member]
+
+    def send(self, context: CommandContext, seen: Observation) -> Results:
+        return member_operations.send(context, self.members, operations.STOP, DryRun(False))
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
+        stopped = {answer.member for answer in request.answers if answer.outcome in SUCCESSFUL}
+        late = [each.name for each in seen.keys.members if each.name in stopped and each.state != State.STOPPED]
+        wait = seen.linger("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
+        return wait or request.answers
+
+
+@dataclass(frozen=True)
+class StartServers(Step[Results]):
+    """The step starts these servers at once."""
+
+    members: Sequence[Member]
+
+    def send(self, context: CommandContext, seen: Observation) -> Results:
+        settings = seen.keys.settings
+        timeout = member_operations.longest_restart(settings, settings.primary_start_timeout)
+        return member_operations.send(context, self.members, operations.RESTART, Restart(), timeout)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Results:
+        return [_started(answer) for answer in request.answers]
+
+
+def _started(result: MemberResult) -> MemberResult:
+    started = result._replace(text="started", sentence=f"The server on {result.member} was started.")
+    return started if result.outcome is RequestOutcome.DONE else result

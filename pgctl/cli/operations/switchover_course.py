@@ -1,0 +1,193 @@
+"""The end condition of a switchover or failover: what it still waits for, and how it has ended. It does no I/O."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import monitor
+from pgctl.cli.operations import switchover_phases as phases
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
+from pgctl.model import holdups
+from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.cluster import Cluster
+from pgctl.model.error_messages import Subject
+from pgctl.model.events import LEADER_CHANGES
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import ExitCode, Failure
+
+_WAITS = {
+    **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
+    **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
+}
+"""The id of a rule by which a leader delays a switchover → what it waits for."""
+_REASON_WITHIN = 3.0
+_EXPLAIN_WAIT_AFTER = 1.0
+"""Seconds without a new leader, after which the command asks the leader what it is waiting for."""
+_REJOIN_TIMEOUT = 60.0
+"""Seconds for the standbys to stream again."""
+_ASK_STANDBYS_AFTER = 5.0
+"""Seconds after the promotion, from which on the standbys are asked why they do not stream."""
+_REJOIN = "rejoin"
+
+
+@dataclass(frozen=True, slots=True)
+class SwitchoverResult:
+    """How a switchover ended. `seconds` is the time from the request to the promotion."""
+
+    code: ExitCode
+    result: str
+    detail: str = ""
+    leader: str | None = None
+    seconds: float | None = None
+    late: tuple[str, ...] = ()
+    """These members did not stream from the new leader in time."""
+
+
+def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
+    """Returns the leader's name if it continues in failsafe mode, or is about to."""
+    leader = statuses.get(cluster.leader_name or "")
+    if leader is None or not leader.primary or not leader.knows_failsafe_handover:
+        return None
+    fails_to_read = leader.report.cluster_unlocked and leader.dcs_unseen_for > cluster.settings.loop_wait
+    return leader.name if leader.failsafe or fails_to_read else None
+
+
+def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+    """Returns the result once the standbys stream from a new leader, or the request has ended without one."""
+    before = sent.keys
+    if phases.is_promoted(before, seen.keys):
+        return _after_promotion(candidate, seen, sent)
+    if _is_given_up(seen.keys, sent):
+        return _failure(seen, sent)
+    settings = before.settings
+    patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
+    is_at_work = any(map(member_operations.step, seen.explanations.values()))  # the agent ends a step without progress
+    missing = phases.waiting_for(before, seen.keys)
+    reason = "there is no new leader yet" if phases.is_requested(before, seen.keys) else f"{missing} has not ended"
+    detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
+    wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
+    return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name)
+
+
+def sources(seen: Observation, sent: SentRequest) -> Sources:
+    """The DCS shows the course. Members are asked only when it takes long, because a lost host would delay each reading."""
+    leader = seen.keys.leader_member
+    if leader is not None and phases.is_requested(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
+        return Sources(Detail.KEYS, explained=(leader,))
+    are_late = seen.now - seen.since(_REJOIN).at > _ASK_STANDBYS_AFTER
+    return Sources(Detail.VERDICT if are_late else Detail.KEYS)
+
+
+def sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
+    """Returns the phases that have been reached, and what the leader waits for, by a key that names each once."""
+    if seen.store_error is not None:
+        return {"DCS": f"Waiting for the DCS, which does not answer ({seen.store_error})."}
+    found = {phase: phase for phase in phases.describe_phases(sent.keys, seen.keys)}
+    name = seen.keys.leader_name or ""
+    explanation = seen.explanations.get(name, {})
+    rule = str(explanation.get("rule") or "")
+    if step := member_operations.step(explanation):
+        found[step] = f"{name}: {step}"
+    elif rule in _WAITS:
+        reason = f" ({explanation['reason']})" if explanation.get("reason") else ""
+        found[_WAITS[rule]] = f"{name} {_WAITS[rule]}{reason}."
+    return found
+
+
+# --- after the promotion ----------------------------------------------------------------------------------------------
+
+
+def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+    """Waits for the standbys. One that did not answer before the request is awaited only as long as it has a key."""
+    now = seen.keys
+    seconds = seen.since(_REJOIN).at - sent.at
+    late = tuple(monitor.standbys(sent.keys, now)[1])
+    if not late:
+        return _promoted(candidate, now, seconds)
+    lost = {each.name for each in sent.before.answers if not each.answered and now.member(each.name) is None}
+    may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.by_name)}
+    reason = "; ".join(f"{name} does not stream" for name in late)
+    if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
+        return wait
+    causes = "".join(_cause(seen.answer(name)) for name in late)
+    remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
+    return replace(_promoted(candidate, now, seconds, remark), late=late)
+
+
+def _cause(status: PeerStatus) -> str:
+    """Returns what a member last said of why its server does not start or stream, to end a sentence."""
+    errors = status.report.errors_about(Subject.JOB) or status.report.errors_about(Subject.SERVER)
+    return f"; {status.name} says: {errors[-1].message}" if errors else ""
+
+
+def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
+    """Returns the result of a promotion. It is a failure if a member other than the candidate was promoted."""
+    leader = now.leader_name
+    if candidate not in (None, leader):
+        detail = f"{leader} was promoted instead of {candidate}{remark}"
+        return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
+    return SwitchoverResult(ExitCode.DONE, "done", f"{leader} is the leader{remark}", leader, seconds)
+
+
+# --- a request that ends without a promotion --------------------------------------------------------------------------
+
+
+def is_refusal(answer: MemberResult) -> bool:
+    return answer.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN)
+
+
+def refusal(sent: SentRequest) -> MemberResult | None:
+    return next(filter(is_refusal, sent.answers), None)
+
+
+def with_reason(answer: MemberResult) -> str:
+    """Returns the text of a refusal, and what the agent has said beside it."""
+    hint = answer.failure.hint
+    return answer.text if hint in answer.text else f"{answer.text}. {answer.member} says: {hint}"
+
+
+def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
+    """Returns whether the request has left the DCS, and the leader is still the same.
+
+    An answer alone does not show that. The agent answers when its own time is up, and a checkpoint can take longer.
+    """
+    was_stored = now.revision("failover") != sent.keys.revision("failover")
+    is_closed = now.failover_request is None and (was_stored or refusal(sent) is not None)
+    is_led = now.leader is not None or leader_without_dcs(sent.keys, sent.before.by_name) is not None
+    return is_closed and is_led and phases.is_requested(sent.keys, now)
+
+
+def _failure(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+    """Waits for the leader's reason. It answers a cycle after the DCS shows the end, or after a long step in an event."""
+    unsaid = "the leader has not said why it gave the request up"
+    if not sent.answers and (wait := seen.linger("answer", unsaid, _REASON_WITHIN)):
+        return wait
+    answer = next((each for each in sent.answers if each.text and each.answer is not ApiAnswer.STATUS_UNKNOWN), None)
+    reason = with_reason(answer) if answer is not None and is_refusal(answer) else _recorded_end(sent.keys, seen.keys)
+    if not reason and (wait := seen.linger("event", unsaid, _REASON_WITHIN)):
+        return wait
+    reason = reason or (answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why")
+    detail = reason + _failed_promotions(sent.keys, seen.keys)
+    return SwitchoverResult(ExitCode.FAILED, "failed", detail, seen.keys.leader_name)
+
+
+def _recorded_end(before: Cluster, now: Cluster) -> str | None:
+    """Returns why the request has ended, if a new event says that."""
+    for event in (each for each in phases.known_events(now) if each not in phases.known_events(before)):
+        if event.what == "unfulfilled":
+            return event.why
+        if event.what == "cancelled" and event.request in LEADER_CHANGES:
+            return str(ApiAnswer.WITHDRAWN)
+    return None
+
+
+def _failed_promotions(before: Cluster, now: Cluster) -> str:
+    """Returns why members could not be promoted meanwhile, to end a sentence."""
+    new = (
+        each
+        for each in phases.known_events(now)
+        if each.what in LEADER_CHANGES and each.failed and each not in phases.known_events(before)
+    )
+    failures = {each.member: Failure.parse(each.failed) for each in new}
+    return "".join(f"; {name} says: {failure}" for name, failure in failures.items())
