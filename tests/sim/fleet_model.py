@@ -39,3 +39,7 @@ def nodes(world: World) -> dict[str, Any]:
 def address(node: Any) -> str:
     """Returns the address of the member's host. The member's own name resolves to it."""
     return f"192.0.2.{1 + list(node.world.nodes).index(node.name)}"
+
+
+def on_same_host(node: Any) -> list[Any]:
+    return [each for each in nodes(node.world).values() if address(each) == address(node)]

@@ -54,8 +54,10 @@ COMMANDS = (
     "pgctl drain MEMBER", "pgctl drain MEMBER --for 5s", "pgctl drain --host HOST", "pgctl stop",
 )  # fmt: skip
 """The operator types these (`procedures`). `undrain` and `start` follow when the act has lasted."""
-KILLED, INTERRUPTED, TWICE, BY_COLLEAGUE, ON_ONE_HOST = ("killed", "interrupted", "twice", "by a colleague", "on one host")
+KILLED, INTERRUPTED, TWICE = ("killed", "interrupted", "twice")
 """How such an act is done, as its `other`. After `number` seconds the run is cut short, or a second one begins."""
+BY_COLLEAGUE, ON_ONE_HOST, BACK_TO_PATRONI = ("by a colleague", "on one host", "back to Patroni")
+"""Other ways: beside the operator's own work; binaries for one host; a drained host that boots with Patroni."""
 CHANGE_SIZE, LOWER_LIMIT, SET_UNUSABLE = OF_PARAMETERS = ("change a size", "lower a limit", "set an unusable value")
 INSTALL_BINARIES, REBOOT_HOST, FOLLOW_ADVICE = ("install binaries", "reboot the host", "follow advice")
 OF_OPERATOR = (*COMMANDS, *OF_PARAMETERS, INSTALL_BINARIES, REBOOT_HOST, FOLLOW_ADVICE)
@@ -230,7 +232,7 @@ TABLE: Mapping[Mode, Row] = {
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
-    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS)),
+    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS, *OF_OPERATOR)),
     Mode.PROCEDURES: Row(more=OF_OPERATOR),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,

@@ -22,18 +22,33 @@ def draw(seed: int, settings: Plan) -> Plan:
     if chance < 0.1:
         plan = replace(plan, mode=Mode.STANDBY, beside=(), rewinds=True)
     elif chance < 0.3:
-        others = (_shaped(rng, settings_of(plan), names[: rng.randint(1, 3)]) for names in NEIGHBOURS[: rng.randint(1, 2)])
+        others = (_shaped(rng, _settings_of(plan), names[: rng.randint(1, 3)]) for names in NEIGHBOURS[: rng.randint(1, 2)])
         plan = replace(plan, neighbours=tuple(others))
     acts = [act for number in range(rng.randint(1, 3)) for act in work(rng, plan, 2.0 + number)]
-    if rng.random() < 1 / 3:
+    chance = rng.random()
+    if chance < 0.25:
         acts += (_obstacle(rng) for _ in range(rng.randint(1, 2)))
+    elif chance < 0.35:
+        acts += _advice_during_outage(rng)
     return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 
 _SIZES = (NAMES, NAMES, NAMES, NAMES, FIVE[:4], FIVE[:4], NAMES[:2], NAMES[:1])
 
 
-def settings_of(plan: Plan) -> Plan:
+def beside_faults(seed: int, plan: Plan) -> Plan:
+    """Adds a piece of work or two to a plan of the swarm, each close to one of its acts."""
+    rng = random.Random(f"work {seed}")
+    acts = list(plan.acts)
+    for number in range(rng.randint(1, 2)):
+        other = rng.choice(plan.acts)
+        at = max(1.0, other.at + rng.choice((0.0, other.lasts)) + rng.uniform(-8, 3))
+        *reason, act = work(rng, plan, at)
+        acts += (*reason, replace(act, other=modes.BY_COLLEAGUE) if number and not act.other else act)
+    return with_patroni(rng, replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at))))
+
+
+def _settings_of(plan: Plan) -> Plan:
     return Plan(plan.ttl, "", (), plan.mode, plan.count, plan.primary_start_timeout, beside=plan.beside)
 
 
@@ -76,6 +91,8 @@ def work(rng: random.Random, plan: Plan, at: float) -> list[Act]:
     how = rng.choice(("", "", "", modes.KILLED, modes.INTERRUPTED, modes.TWICE))
     if kind in modes.FOR_CRON and rng.random() < 0.5:
         how = modes.TWICE
+    if "--for" in kind and rng.random() < 0.5:
+        how = modes.BACK_TO_PATRONI
     if how and kind in modes.COMMANDS:
         act = replace(act, other=how, number=round(rng.random() * rng.choice((0.3, 2.0, 6.0)), 2))
     where = modes.ON_ONE_HOST if before == modes.INSTALL_BINARIES and rng.random() < 0.2 else ""
@@ -90,6 +107,14 @@ def _reason(rng: random.Random, plan: Plan, kind: str) -> str | None:
     if kind == modes.MINOR_UPGRADE:
         return modes.INSTALL_BINARIES
     return modes.REBOOT_HOST if kind == modes.REBOOT_HOST or rng.random() < 0.2 else None
+
+
+def _advice_during_outage(rng: random.Random) -> list[Act]:
+    """One or two hosts are lost, and the operator does what `status` says before they are back."""
+    at = rng.uniform(0, 20)
+    roles = rng.sample(_ROLES, rng.randint(1, 2))
+    lost = (Act(at + 3 * number, "lose host", role, 90.0) for number, role in enumerate(roles))
+    return [*lost, Act(at + 45, modes.FOLLOW_ADVICE, LEADER)]
 
 
 def _obstacle(rng: random.Random) -> Act:

@@ -13,14 +13,14 @@ from itertools import pairwise
 
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.values.proxy import READ_CHECK
 from pgctl.primitives.units import Seconds
-from pgctl.rest.client import ApiCall
 from tests.inproc import InprocStore
-from tests.sim import changes_model, fleet_model, modes, network, sights
+from tests.sim import balancer_model, changes_model, fleet_model, modes, network, patroni_model, sights
+from tests.sim.balancer_model import Balancer
 from tests.sim.command_line import Run
 from tests.sim.generators import Act
 from tests.sim.node import Node
+from tests.sim.patroni_member import Patroni
 from tests.sim.record import HostTakenDown, RequestSent
 from tests.sim.record_procedures import AdviceFollowed, Ran, SwitchedOff
 from tests.sim.scheduler import Process, sleep
@@ -119,20 +119,25 @@ class Procedures:
     def _carry_out(self, act: Act, node: Node) -> None:
         node = self._in_role(act, node)
         words = tuple(act.kind.replace("MEMBER", node.name).replace("HOST", fleet_model.address(node)).split())
+        if words[1] == "drain":
+            self._drain(act, words, node)
+            return
+        self._try(act, words)
+        if words[1] == "stop" and sights.look(self._world).is_paused:
+            sleep(act.lasts / 4)
+            self._run(("pgctl", "start"))
+
+    def _try(self, act: Act, words: tuple[str, ...]) -> Ran:
+        """Runs the act's command. If that is cut short and the act lasts long, the operator runs it again."""
         if act.other == modes.TWICE:
             self._world.in_thread(act.number, partial(self._spawn, partial(self._run, words)))
         ran = self._run(words, act)
-        if ran.code is None:
+        if ran.code is None and act.lasts > 10:
             sleep(act.lasts / 4)
-            ran = self._run(words) if act.lasts > 10 else ran
-        elif ran.code:
+            return self._run(words)
+        if ran.code:
             self._follow_hint(ran)
-        if ran.code == 0 and ran.procedure == "drain":
-            self._switch_off(node, act.lasts, whole_host="--host" in words)
-            self._run(("pgctl", "undrain", *words[2 : 4 if "--host" in words else 3]))
-        elif ran.procedure == "stop" and sights.look(self._world).is_paused:
-            sleep(act.lasts / 4)
-            self._run(("pgctl", "start"))
+        return ran
 
     def _in_role(self, act: Act, node: Node) -> Node:
         """Returns the member that has the act's role by now, as earlier work may have moved the primary."""
@@ -187,21 +192,35 @@ class Procedures:
 
     # --- work on hosts ----------------------------------------------------------------------------------------------
 
-    def _switch_off(self, node: Node, lasts: float, *, whole_host: bool) -> None:
+    def _drain(self, act: Act, words: tuple[str, ...], node: Node) -> None:
+        """A drain with --for is forgotten. In every other history a load balancer sends readers to the member."""
         world = self._world
-        on_host = [
-            each for each in fleet_model.nodes(world).values() if fleet_model.address(each) == fleet_model.address(node)
-        ]
-        nodes = on_host if whole_host else [node]
+        is_for_host = "--host" in words
+        nodes = fleet_model.on_same_host(node) if is_for_host else [node]
+        balancers = {each.name: Balancer(each) for each in nodes if world.seed % 2}
+        sleep(2 * balancer_model.INTERVAL + 1 if balancers else 0)
+        is_drained = self._try(act, words).code == 0
+        for balancer in balancers.values():
+            balancer.process.alive = False
+        if not is_drained:
+            return
+        self._switch_off(nodes, act.lasts, {name for name, each in balancers.items() if each.sends_readers})
+        if act.other == modes.BACK_TO_PATRONI:
+            node.patroni = Patroni(node, patroni_model.VERSIONS[0])
+        if "--for" not in words:
+            self._run(("pgctl", "undrain", *words[2:]))
+
+    def _switch_off(self, nodes: Sequence[Node], lasts: float, in_balancers: set[str]) -> None:
+        world = self._world
         began = world.now
-        readable = frozenset(each.name for each in nodes if _passes_read_check(each))
+        readable = in_balancers | {each.name for each in nodes if balancer_model.passes_read_check(each, network.OPERATOR)}
         meters = {each.world.scope: Meter(each.world) for each in nodes}
         for each in nodes:
             _note_absence(each, WATCHED_FOR + lasts)
             each.lose_host()
         sleep(WATCHED_FOR)
         effects = {scope: meter.end() for scope, meter in meters.items()}
-        world.note(SwitchedOff(world.now, began, frozenset(each.name for each in nodes), effects, readable))
+        world.note(SwitchedOff(world.now, began, frozenset(each.name for each in nodes), effects, frozenset(readable)))
         sleep(lasts)
         for each in nodes:
             each.boot()
@@ -228,7 +247,9 @@ class Procedures:
             runs = [self._run(words) for words in fixes]
             self._let_agents_report()
             again = self._run(failed.words)
-            is_gone = not any(each.code for each in runs) and (again.code == 0 or errors[0] not in again.output)
+            has_other_reasons = "; " in errors[0]
+            is_repeated = again.code != 0 and errors[0] in again.output and not has_other_reasons
+            is_gone = not is_repeated and not any(each.code for each in runs)
             outputs = tuple(each.output for each in runs)
             self._world.note(AdviceFollowed(self._world.now, failed.began, errors[0], " ".join(errors), is_gone, outputs))
 
@@ -301,9 +322,3 @@ def _note_absence(node: Node, lasts: float) -> None:
     world = node.world
     world.tell(f"{node.name}: the operator takes its host down")
     world.note(HostTakenDown(world.now, "lose host", node.name, world.now + lasts))
-
-
-def _passes_read_check(node: Node) -> bool:
-    client = network.client(node.world, network.OPERATOR, node.clock)
-    (answer,) = client.call_all((ApiCall(node.name, f"http://{node.name}:8008", "GET", READ_CHECK),), budget=Seconds(1))
-    return answer.response is not None and answer.response.status == 200

@@ -102,7 +102,7 @@ class Ran:
 
 @dataclass(frozen=True, slots=True)
 class SwitchedOff:
-    """From `began` on the host of these drained members was off. `readable` ones had still passed the check for reads."""
+    """From `began` on the host of these drained members was off. The `readable` ones would still have got readers."""
 
     at: float
     began: float

@@ -81,6 +81,7 @@ class MemberTruth(NamedTuple):
     """PostgreSQL believes in its session, which it does for a while after a link is cut."""
     is_behind: bool = False
     """It lacks more than `BEHIND`, or has yet to replay what it has."""
+    follows_archive: bool = False
     commits: bool = False
     has_lock: bool = False
     had_lock_last: bool = False

@@ -23,6 +23,8 @@ FIRST_WITH_RESTARTS = 2000
 FIRST_WITH_DRAINS = 2000
 FIRST_WITH_LEADER_ALONE = 2_000_000
 FIRST_WITH_RETRIES = 2_000_000
+FIRST_WITH_OPERATOR = 5000
+"""From here on one history in seven is of the mode `procedures`, and two have real commands beside their faults."""
 QUESTIONS = 4
 SITES = ("east", "east", "west", "north")
 AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True, failover_on_crash=True)
@@ -77,12 +79,16 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     """The plan of a seed in any mode."""
     if mode is Mode.FAST:
         return in_sites(seed, draw_with_probes(seed, more))
-    if mode is Mode.PROCEDURES:
+    has_operator = mode is Mode.SWARM and seed >= FIRST_WITH_OPERATOR and not more
+    if mode is Mode.PROCEDURES or (has_operator and seed % 7 == 1):
         return procedure_plans.draw(seed, _any(random.Random(f"settings {seed}")) if seed % 3 else AS_SET_UP)
     if mode is Mode.SWARM:
         drawn = with_leader_alone(seed, draw(seed, more))
         drawn = with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn)))
-        return replace(forecasts.with_loss_of_leader(seed, with_drains(seed, drawn)), questions=QUESTIONS)
+        drawn = with_drains(seed, drawn)
+        if has_operator and seed % 7 in (3, 5):
+            drawn = procedure_plans.beside_faults(seed, drawn)
+        return replace(forecasts.with_loss_of_leader(seed, drawn), questions=QUESTIONS)
     return generators.draw(seed, mode, more=more)
 
 

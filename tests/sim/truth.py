@@ -59,7 +59,8 @@ class TruthLog:
             phase=server.phase,
             timeline=server.timeline,
             streams=server.standby and server.streams,
-            is_behind=missing * RECORD > BEHIND or bool(server.unreplayed or server.backlog),
+            is_behind=missing * RECORD > BEHIND or bool(server.unreplayed or server.backlog or server.held_back),
+            follows_archive=server.standby and server.follows_archive,
             commits=commits(world, server),
             has_lock=stored.holder(world.shared_store) == node.name,
             had_lock_last=node.name in (self._last_holder, self._last_primary),
@@ -70,7 +71,9 @@ class TruthLog:
             loop_hangs=node.alive and world.now < node.agent.process.held_until.get(LOOP, 0.0),
             has_logical_slot=bool(server.logical),
             has_job=node.alive and node.agent.services.jobs.running is not None,
-            has_fault=node.has_fault or bool(node.slow_store or world.cut_links or world.cut_ways),
+            has_fault=node.has_fault
+            or server.changes.has_failed
+            or bool(node.slow_store or world.cut_links or world.cut_ways),
         )
 
 

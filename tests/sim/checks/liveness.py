@@ -56,12 +56,15 @@ def commits_return(record: Record) -> Seen:
 
 def sync_is_full(record: Record) -> Seen:
     """`/sync` lists as many standbys as are asked for. In quorum mode it lists at least all that may be promoted.
+    It lists none that streams from another standby.
 
     With sites it may leave out the primary's neighbours. Unless a fault has made a standby slow, the neighbours that it
     lists are then too few to confirm a commit.
     """
     assert record.end is not None
     others = {server.member for server in record.end.servers if not server.writable} - record.nosync
+    standbys = {server.member for server in record.end.servers if not server.writable}
+    others -= {server.member for server in record.end.servers if server.upstream in standbys}
     wanted = most = min(len(others), record.count)
     sync = record.end.sync
     home = record.sites.get(sync.leader)

@@ -11,6 +11,7 @@ from typing import TypeVar
 from pgctl.model.server import Phase
 from tests.sim import modes
 from tests.sim.checks.invariant import HELD, Invariant, Seen
+from tests.sim.checks.journal import SLOWEST_START
 from tests.sim.record import ActBegan, HostTakenDown, Record, RequestSent, StartFailed
 from tests.sim.record_procedures import AdviceFollowed, ChangeTried, Effect, MemberSight, Ran, Sight, SwitchedOff
 
@@ -21,6 +22,8 @@ NEEDLESS_DOWNTIME = 4.0
 """The agents may take so many seconds between a planned stop of the primary and the promotion or start that ends it."""
 LINGERS = 40.0
 """For so many seconds after its end a fault or a request may still be felt."""
+_FOR_BALANCERS = 20.0
+"""Seconds for six checks of a load balancer."""
 _STOP_ANNOUNCED = r"will be restarted|will be stopped|will hand over|of \w+ .* by a switchover"
 
 
@@ -243,9 +246,13 @@ def succeeds_when_sound(record: Record) -> Seen:
             continue
         if not all(_is_ready(ran, each) for each in sights):
             continue
+        if "still starting" in ran.output and record.primary_start_timeout <= SLOWEST_START:
+            continue
         patience = 2 * max(each.loop_wait for each in sights) + 10
         if ran.procedure == "undrain":  # a member that has booted may have to wait out a promise
             patience += max(each.ttl for each in sights)
+        if ran.procedure == "drain":
+            patience += _FOR_BALANCERS
         if ran.code not in (0, 1) or "stopped waiting" in ran.output or ran.idle > patience:
             yield f"{ran} waits for {ran.idle:.1f} s while nothing is done, and exits with {ran.code}: {_said(ran)}"
         elif ran.code and all(_is_possible(ran, each) for each in sights):

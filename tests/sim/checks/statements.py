@@ -74,6 +74,7 @@ ROLES: dict[str, Condition] = {
 }
 STATES: dict[str, Condition] = {
     "streaming": lambda member: member.streams,
+    "in archive recovery": lambda member: member.follows_archive,
     "running": _is_up,
     "read-only": lambda member: member.phase is Phase.STANDBY,
 }
