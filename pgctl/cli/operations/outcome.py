@@ -57,12 +57,13 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     findings that the change has caused, and only warns of those that remain.
     """
     context.withdrawal = ""
-    service = Runner(context, before).wait(partial(_service, before, started), Detail.VERDICT)
+    service = Runner(context, before).wait(partial(judge_service, before, started), Detail.VERDICT)
     context.warn(*service.warnings)
     return service.missing
 
 
-def _service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | Service:
+def judge_service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | Service:
+    """This is the condition of `await_service`."""
     if seen.store_error is not None:
         unseen: str | None = f"the DCS does not answer ({seen.store_error})"
     else:

@@ -34,6 +34,8 @@ class Detail(Enum):
     """The status of every member that has a key."""
     VERDICT = auto()
     """All that `pgctl status` asks of the members."""
+    GATE = auto()
+    """Also the state of the DCS's servers, which may need a member's host."""
 
 
 class Sources(NamedTuple):

@@ -158,6 +158,8 @@ class Runner:
         return self.seen
 
     def _with_answers(self, keys: Cluster, sources: Sources) -> Reading:
+        if sources.detail is Detail.GATE:
+            return survey.with_answers(self._context, keys)
         if sources.detail is Detail.VERDICT:
             return survey.with_answers(self._context, keys, poll_dcs=dcs_poll.skip)
         reading = Reading(keys.scope, self._wall_time(), keys)

@@ -8,6 +8,8 @@ from pgctl.cli import choices, members_on_host, options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.members_on_host import MemberOfCluster, OnHost
 from pgctl.cli.operations import drain as drain_operations
+from pgctl.cli.operations import undrain as undrain_operations
+from pgctl.cli.operations.drain_steps import DrainOptions, Stage
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import drains
@@ -54,10 +56,11 @@ def drain(
     ends when the host may go down. The member stays drained until `pgctl undrain`, also across a reboot.
     """
     targets, doubts = _targets(context, words, host)
+    wanted = {each: DrainOptions(each.name, seconds, grace, bool(context.own_etcd)) for each in targets}
     leaders = []
     for index, each in enumerate(targets):  # a host that cannot be freed costs no cluster a switchover
         planned = tuple(earlier.name for earlier in targets[:index] if earlier.scope == each.scope)
-        if drain_operations.check(context, *each, planned).last_leader == each.name:
+        if Stage.MOVED in drain_operations.preview(context, each.scope, wanted[each], planned):
             leaders.append(each)
 
     def forecast(each: MemberOfCluster) -> str:
@@ -68,7 +71,7 @@ def drain(
         return _run(context, targets, "possible", forecast)
     if leaders and not force and prompt.on_terminal():
         prompt.confirm(f"Writes pause for a switchover of {', '.join(each.scope for each in leaders)}. Continue?")
-    code = _run(context, targets, "drained", lambda each: drain_operations.drain(context, *each, seconds, grace))
+    code = _run(context, targets, "drained", lambda each: drain_operations.drain(context, each.scope, wanted[each]))
     if host is None:
         return code
     if code is not ExitCode.DONE:
@@ -95,7 +98,7 @@ def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, n
     reads. The primary stays where it is.
     """
     targets = _targets(context, words, host).members
-    return _run(context, targets, "undrained", lambda each: drain_operations.undrain(context, *each, wait=not no_wait))
+    return _run(context, targets, "undrained", lambda each: undrain_operations.undrain(context, *each, wait=not no_wait))
 
 
 def _run(

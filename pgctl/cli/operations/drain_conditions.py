@@ -1,0 +1,90 @@
+"""What `drain` and `undrain` wait for. Each condition returns what is still missing, or None. It does no I/O."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from pgctl.cli.operations import outcome
+from pgctl.cli.operations.procedure import Observation, Wait
+from pgctl.model import membership
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
+from pgctl.verdict import drained, judge
+from pgctl.verdict.reading import Reading
+
+STEP_WITHIN = 120.0
+
+Condition = Callable[[str, Reading], str | None]
+
+
+def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "") -> Wait | None:
+    """Returns None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
+    missing = condition(name, seen.reading) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
+    return None if missing is None else wait(seen, condition.__name__, missing, hint)
+
+
+def wait(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
+    """Raises OutcomeUnknown when the time is up."""
+    if (waiting := seen.wait(subject, missing, STEP_WITHIN)) is None:
+        raise OutcomeUnknown(f"the command stopped waiting, because {missing}", hint=hint)
+    return waiting
+
+
+def answers(reading: Reading, name: str) -> bool:
+    return name in reading.by_name and reading.by_name[name].answered
+
+
+def role_left(name: str, reading: Reading) -> str | None:
+    """Returns which role the member has yet to give up. Raises PgctlError if it is not going to."""
+    cluster = reading.picture.cluster
+    member = cluster.member(name)
+    if name not in cluster.drains:
+        raise PgctlError(f"another user has ended the drain of {name}")
+    if cluster.leader_name == name:
+        raise PgctlError(f"{name} has become the leader meanwhile")
+    if member is None or not member.drained:
+        return f"the agent of {name} has not applied the drain"
+    leader = reading.by_name.get(reading.last_leader)
+    senders = leader.report.replication if leader else None
+    confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
+    if cluster.synchronous and (cluster.sync.lists(name) or confirms):
+        return f"{name} is still a synchronous standby"
+    return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None
+
+
+def address_untaken(name: str, reading: Reading) -> str | None:
+    """Returns a reason while no other host has the virtual address. One whose agent does not answer may have it."""
+    proxy = reading.picture.cluster.settings.proxy
+    others = [each for each in (proxy.hosts if proxy else ()) if each != name]
+    if name in reading.by_name and reading.by_name[name].report.holds_address:
+        return f"pgctl-proxy.service on {name} has not given up the virtual address"
+    is_taken = any(not answers(reading, each) or reading.by_name[each].report.holds_address for each in others)
+    return None if is_taken or not others else "no other host has taken the virtual address"
+
+
+def still_absent(name: str, reading: Reading) -> str | None:
+    """Returns what of the member's host is not back yet. A cluster that is down may need the member as it is."""
+    verdict = judge.judge(replace(reading, cluster=reading.picture.cluster._replace(drains={})))
+    if verdict.level is judge.Level.DOWN or name == reading.last_leader:
+        return None
+    if not answers(reading, name):
+        return f"{name} is unreachable"
+    if reading.by_name[name].may_lead_in:
+        return f"{name} has just booted, and may not take over yet"
+    of_absence = (each for each in verdict.needs_person if each.check in drained.OF_ABSENCE)
+    return next((each.problem for each in of_absence if each.member == name), None)
+
+
+def not_serving(name: str, reading: Reading) -> str | None:
+    """Returns what the member does not do yet, of all that its own configuration allows."""
+    cluster = reading.picture.cluster
+    member = cluster.member(name)
+    if member is None or not answers(reading, name):
+        return f"{name} is unreachable"
+    if member.drained:
+        return f"the agent of {name} has not ended the drain"
+    if cluster.leader is None:
+        return "there is no leader yet" if reading.outcome.candidates and not cluster.settings.pause else None
+    if cluster.leader_name == name:
+        return None if membership.is_leading(member) else f"the server of {name} does not serve"
+    if reading.picture.members[name].expected.is_to_stream and not membership.is_streaming(member):
+        return f"{name} does not stream"
+    return "no standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None

@@ -1,0 +1,58 @@
+"""Sends the requests that write and remove the mark of a drain."""
+
+from typing import Any
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Again, Observation
+from pgctl.dcs.store import Rejected
+from pgctl.model import agent_advice
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
+from pgctl.rest import operations
+from pgctl.rest.operation import Operation, Q
+from pgctl.rest.operations import DRAINS_CHANGED, NamedMember
+
+_CONTENDED_FOR = 15.0
+"""For so many seconds a write is repeated while other drains change the key."""
+
+
+def send(context: CommandContext, cluster: Cluster, name: str, operation: Operation[Q, Any], request: Q) -> MemberResult:
+    """Asks the member's own agent, or else the first one that is reached and knows drains."""
+    failure = MemberResult(name, RequestOutcome.UNREACHABLE, "no agent answers that knows drains")
+    for member in sorted(cluster.members, key=lambda each: each.name != name):
+        result = member_operations.call(context, member, operation, request)
+        if result.status == 401:  # Patroni knows no access files
+            failure = result
+        elif result.outcome is not RequestOutcome.UNREACHABLE and not result.is_unsupported:
+            return result
+    return failure
+
+
+def remove(context: CommandContext, cluster: Cluster, name: str) -> MemberResult:
+    """Removes the mark through an agent, or else in the DCS itself: all members may be down, or run Patroni again."""
+    result = send(context, cluster, name, operations.END_DRAIN, NamedMember(name))
+    is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
+    if result.outcome is RequestOutcome.DONE or is_denied or context.relayed_store is not None:
+        return result
+    if isinstance(context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget()), Rejected):
+        return MemberResult(name, RequestOutcome.REFUSED, "the drains have changed", status=DRAINS_CHANGED)
+    return MemberResult(name, RequestOutcome.DONE, "it was removed in the DCS")
+
+
+def again_if_contended(seen: Observation, result: MemberResult, problem: str) -> Again | None:
+    """Returns Again if another drain came first, and None if the request was carried out. Raises PgctlError otherwise."""
+    if result.status != DRAINS_CHANGED:
+        require_done(result, problem)
+        return None
+    if wait := seen.wait("mark", "another drain has just begun or ended", _CONTENDED_FOR):
+        return Again(wait)
+    raise RequestRefused("other drains keep beginning or ending", hint="Try again.")
+
+
+def require_done(result: MemberResult, problem: str) -> None:
+    if result.outcome is RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"{result.member} did not answer", detail=result.text, hint="`pgctl list` shows the drains.")
+    if result.outcome is not RequestOutcome.DONE:
+        raise RequestRefused(problem, detail=result.text)

@@ -1,0 +1,108 @@
+"""The procedure that puts a drained member back into service. Each step may be repeated."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import drain_conditions as conditions
+from pgctl.cli.operations import drain_marks
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
+from pgctl.cli.operations.runner import Runner
+from pgctl.model.values.proxy import READ_CHECK
+
+
+class Stage(Enum):
+    UNMARKED = auto()
+    IN_SERVICE = auto()
+
+
+@dataclass(frozen=True)
+class Undraining:
+    """Without `waits` it only removes the mark."""
+
+    name: str
+    was_drained: bool
+    waits: bool
+
+    def next_step(self, _seen: Observation, stages: Sequence[Stage]) -> Step[Stage] | None:
+        if self.was_drained and not stages:
+            return _RemoveMark(self)
+        return _CheckService(self) if self.waits and Stage.IN_SERVICE not in stages else None
+
+    def result(self, scope: str) -> str:
+        return f"{self.name} of {scope} is {'no longer' if self.was_drained else 'not'} drained"
+
+
+@dataclass(frozen=True)
+class _RemoveMark(Step[Stage]):
+    run: Undraining
+
+    def precondition(self, seen: Observation) -> Wait | None:
+        """A host that still boots must get no readers, and raise no alert."""
+        hint = f"{self.run.name} stays drained. Try again, or end the drain at once with --no-wait."
+        return conditions.wait_for(conditions.still_absent, self.run.name, seen, hint) if self.run.waits else None
+
+    def titles(self) -> tuple[str, str]:
+        return f"end of the drain of {self.run.name}", ""
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
+        return (drain_marks.remove(context, seen.keys, self.run.name),)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Again | Stage:
+        problem = f"could not end the drain of {self.run.name}"
+        return drain_marks.again_if_contended(seen, request.answers[0], problem) or Stage.UNMARKED
+
+
+@dataclass(frozen=True)
+class _CheckService(Step[Stage]):
+    """It asks the member what a load balancer would."""
+
+    run: Undraining
+
+    def precondition(self, seen: Observation) -> Wait | Stage | None:
+        name = self.run.name
+        if wait := conditions.wait_for(conditions.not_serving, name, seen, self._hint(seen)):
+            return wait
+        is_standby = seen.keys.leader_name not in (None, name)
+        is_kept_from_readers = (
+            seen.picture.members[name].member.tags.noloadbalance or seen.answer(name).report.replay_delayed
+        )
+        return None if is_standby and not is_kept_from_readers else Stage.IN_SERVICE
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
+        call = member_operations.get(seen.picture.members[self.run.name].member, READ_CHECK)
+        return [member_operations.read_answer(each) for each in context.client.call_all([call], budget=context.budget(3.0))]
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+    def end(self, seen: Observation, request: SentRequest) -> Again | Stage:
+        if request.answers[0].status == 200:
+            return Stage.IN_SERVICE
+        return Again(
+            conditions.wait(seen, "reads", f"{self.run.name} does not pass the health check for reads", self._hint(seen))
+        )
+
+    def _hint(self, seen: Observation) -> str:
+        return f"{self.run.result(seen.keys.scope)}. `pgctl status` says more."
+
+
+def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> str:
+    """Returns a sentence once the member is in service, or without `wait` once the mark is gone. Raises PgctlError."""
+    cluster = context.read_cluster(scope)
+    undraining = Undraining(name, name in cluster.drains, wait)
+    runner = Runner(context, cluster)
+    runner.run(undraining.next_step, detail=Detail.GATE if wait else Detail.KEYS)
+    result = undraining.result(scope)
+    leader = runner.seen.keys.leader_name
+    if not wait:
+        return f"{result}."
+    if leader is None:
+        return f"{result}. The cluster has no leader: `{runner.seen.reading.command('status')}` says how it gets one."
+    return f"{result}, and is {'the leader' if leader == name else 'in service'}."
