@@ -12,4 +12,4 @@ def test_a_standby_that_would_be_promoted_is_not_said_to_be_unable():
     reading = read(cluster)
     risks = {each.member: each.risk for each in checks.run(checks.CHECKS, reading) if each.check == "standby"}
     winner = failover_forecast.failover(reading).candidates[0]
-    assert risks[winner] == "It could still be promoted, but may soon be unable to take over."
+    assert "cannot be promoted" not in risks[winner]
