@@ -47,7 +47,7 @@ class Draining:
             case Stage.MOVED:
                 return steps.AwaitService(options, self.before)
             case Stage.RESERVED | Stage.SERVED_BY_ANOTHER:
-                return steps.AwaitRoles(options)
+                return steps.AwaitRoles(options, self.before)
             case Stage.WITHOUT_ROLE:
                 return steps.SendClientsAway(options, Departure())
             case Stage.CLIENTS_LEFT:
@@ -76,6 +76,8 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
     results = procedure.preview(
         Draining(options, cluster).next_step, seen, lambda step: Reached(cast(DrainStep, step).reaches)
     )
+    for receiver in conditions.foreign_receivers(options.name, reading):
+        context.warn(f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it')
     return [each.stage for each in results]
 
 

@@ -5,7 +5,9 @@ from dataclasses import replace
 
 from pgctl.cli.operations import outcome
 from pgctl.cli.operations.procedure import Observation, Wait
-from pgctl.model import membership
+from pgctl.model import agent_advice, membership, sync
+from pgctl.model.cluster import Cluster
+from pgctl.model.picture import MemberPicture
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.verdict import drained, judge
 from pgctl.verdict.reading import Reading
@@ -18,7 +20,7 @@ Condition = Callable[[str, Reading], str | None]
 def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "") -> Wait | None:
     """Returns None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
     missing = condition(name, seen.reading) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
-    return None if missing is None else wait(seen, condition.__name__, missing, hint)
+    return None if missing is None else wait(seen, "condition", missing, hint)
 
 
 def wait(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
@@ -32,7 +34,7 @@ def answers(reading: Reading, name: str) -> bool:
     return name in reading.by_name and reading.by_name[name].answered
 
 
-def role_left(name: str, reading: Reading) -> str | None:
+def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
     """Returns which role the member has yet to give up. Raises PgctlError if it is not going to."""
     cluster = reading.picture.cluster
     member = cluster.member(name)
@@ -47,7 +49,40 @@ def role_left(name: str, reading: Reading) -> str | None:
     confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
     if cluster.synchronous and (cluster.sync.lists(name) or confirms):
         return f"{name} is still a synchronous standby"
+    for standby in _cascading(name, reading):
+        if standby.upstream != name and _is_receiver(standby.name, name, reading):
+            return f"{standby.name} still streams from {name}"
+        if standby.lacks_stream and membership.is_streaming(before.member(standby.name)):
+            return f"{standby.name} does not stream from the leader yet"
     return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None
+
+
+def _cascading(name: str, reading: Reading) -> list[MemberPicture]:
+    """Returns the standbys whose tag replicatefrom names that member."""
+    return [each for each in reading.picture.standbys if each.member.tags.replicatefrom == name and each.name != name]
+
+
+def _receivers(name: str, reading: Reading) -> list[str]:
+    """Returns the application names of all that stream from that member."""
+    senders = reading.by_name[name].report.replication if answers(reading, name) else None
+    return [each.application_name for each in senders or () if each.state == "streaming"]
+
+
+def _is_receiver(standby: str, name: str, reading: Reading) -> bool:
+    return any(sync.is_shown_as(standby, each) for each in _receivers(name, reading))
+
+
+def staying_standbys(name: str, reading: Reading) -> list[str]:
+    """Returns the standbys that would keep streaming from the drained member, because Patroni knows no drains."""
+    streaming = (each.name for each in _cascading(name, reading) if each.streams)
+    cluster = reading.picture.cluster
+    return [each for each in streaming if agent_advice.programs(cluster, each, reading.answers) == (agent_advice.PATRONI,)]
+
+
+def foreign_receivers(name: str, reading: Reading) -> list[str]:
+    """Returns what streams from a standby and is no member, such as a standby cluster or a logical consumer."""
+    receivers = () if name == reading.last_leader else _receivers(name, reading)
+    return [each for each in receivers if not any(sync.is_shown_as(member, each) for member in reading.picture.members)]
 
 
 def address_untaken(name: str, reading: Reading) -> str | None:

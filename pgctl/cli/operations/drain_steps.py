@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from typing import ClassVar, NamedTuple
 
 from pgctl.cli.context import CommandContext
@@ -37,10 +38,10 @@ class DrainOptions(NamedTuple):
     grace: float
     has_own_etcd: bool
 
-    def blockers(self, reading: Reading) -> str:
-        """Returns why the cluster cannot spare the member's host, or an empty text."""
+    def blockers(self, reading: Reading) -> tuple[str, ...]:
+        """Returns the reasons why the cluster cannot spare the member's host."""
         unread = (reboot.VOTES_UNREAD,) if self.has_own_etcd and not reading.votes else ()
-        return "; ".join((*reboot.drain_blockers(reading, self.name), *unread))
+        return (*reboot.drain_blockers(reading, self.name), *unread)
 
 
 class Stage(Enum):
@@ -105,7 +106,12 @@ class Reserve(DrainStep):
         if seen.store_error is not None:
             raise seen.store_error
         if reasons := self.options.blockers(seen.reading):
-            raise RequestRefused(self._refusal(seen), detail=reasons, hint=f"`{seen.reading.command('status')}` says more.")
+            raise RequestRefused(
+                self._refusal(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
+            )
+        if staying := conditions.staying_standbys(self.name, seen.reading):
+            detail = f"Patroni would keep {show_list(staying)} streaming from it, by the tag replicatefrom"
+            raise RequestRefused(self._refusal(seen), detail=detail, hint="Remove that tag for now, and reload Patroni.")
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         context.if_interrupted = (
@@ -182,12 +188,16 @@ class AwaitService(DrainStep):
         return Reached(self.reaches, warnings=service.warnings)
 
 
+@dataclass(frozen=True)
 class AwaitRoles(DrainStep):
     reaches = Stage.WITHOUT_ROLE
+    before: Cluster
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         note = "it gets no new readers, and is not promoted or synchronous"
-        return conditions.wait_for(conditions.role_left, self.name, seen) or Reached(self.reaches, note)
+        return conditions.wait_for(partial(conditions.role_left, self.before), self.name, seen) or Reached(
+            self.reaches, note
+        )
 
 
 @dataclass(frozen=True)
@@ -281,5 +291,5 @@ class JudgeAgain(DrainStep):
         if seen.store_error is not None:
             raise seen.store_error
         if reasons := self.options.blockers(seen.reading):
-            raise PgctlError(f"the host of {self.name} must stay up", detail=reasons)
+            raise PgctlError(f"the host of {self.name} must stay up", detail="; ".join(reasons))
         return Reached(self.reaches)
