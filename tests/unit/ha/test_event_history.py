@@ -150,7 +150,7 @@ def test_a_cluster_met_on_the_way_begins_a_journal_that_invents_nothing() -> Non
 
 
 def test_a_pause_that_was_met_on_the_way_gets_no_time() -> None:
-    found = written(view(known=Journal(), settings=Settings(pause=True)))
+    found = written(view(known=Journal(), pause=True))
     assert [event.what for event in found.events] == ["recorded"] and found.reported.pause
 
 
