@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn, rolling_restart
+from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
@@ -198,8 +198,8 @@ class FleetRestart:
         self._note_failures(cluster)
         if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
             raise RequestRefused(why)
-        members = rolling_restart.select_members(cluster, self._pending(cluster), self._options)
-        restart = RollingRestart(cluster, members, self._options)
+        restart = RollingRestart.of(seen, self._pending(cluster), self._options)
+        members = restart.members
         if not members:
             return restart
         if why := fleet_restarts.obstacle(cluster) or self._why_held(cluster) or self._why_down(seen):

@@ -5,17 +5,17 @@ member, which restarts once and answers the other runs that nothing is pending.
 """
 
 import math
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
-from pgctl.cli.operations import jobs, runner
+from pgctl.cli.operations import jobs, outcome, runner
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model import restarts, states
+from pgctl.model import membership, restarts, states
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
@@ -108,6 +108,14 @@ def current(seen: Observation) -> Cluster:
     return restarts.with_answers(seen.picture.cluster, seen.reading.by_name)
 
 
+def _await_dcs(seen: Observation) -> Wait | str | None:
+    """Without the DCS it is unknown who the leader is, and who else restarts."""
+    if seen.store_error is None:
+        return None
+    reason = f"the DCS does not answer ({seen.store_error})"
+    return seen.wait("DCS", reason, seen.keys.settings.ttl) or reason
+
+
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
     """Waits while a server restarts on another request. Returns why no server is to restart if that one stays down."""
     cluster = current(seen)
@@ -133,6 +141,8 @@ class RestartServer(Step[Turn]):
     options: RestartOptions
     earlier: Sequence[Turn] = ()
     later: Sequence[str] = ()
+    broken: Collection[str] = field(default=(), kw_only=True)
+    """These standbys did not stream before the first turn, so no later turn waits for that."""
 
     def titles(self) -> tuple[str, str]:
         return f"restart of {self.member.name}", f"restart of {', '.join(self.later)}" if self.later else ""
@@ -144,7 +154,8 @@ class RestartServer(Step[Turn]):
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
-        obstacle = next((each.why_stop for each in self.earlier if each.why_stop), None) or await_others(seen, self.options)
+        why_stop = next((each.why_stop for each in self.earlier if each.why_stop), None)
+        obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_service(seen)
         if obstacle is not None:
             return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
         cluster = current(seen)
@@ -155,21 +166,30 @@ class RestartServer(Step[Turn]):
             return None
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
-        return self._await_trial(seen, member) or self._await_lowered_limits(seen, member)
+        return self._refuse_untried(seen, member) or self._await_lowered_limits(seen, member)
 
-    def _await_trial(self, seen: Observation, member: Member) -> Turn | None:
+    def _await_service(self, seen: Observation) -> Wait | str | None:
+        """Waits until the members that have restarted stream again, so that no two are out of service at once."""
+        had_turn = {each.result.member for each in self.earlier if each.result.outcome in SUCCESSFUL}
+        awaited = (had_turn | seen.restarted) - {self.member.name, *self.broken}
+        late = [each.name for each in seen.picture.standbys if each.name in awaited and each.lacks_stream]
+        if not late or not membership.is_leading(seen.picture.cluster.leader_member):
+            return None
+        reason = f"{late[0]} does not stream"
+        return seen.wait("stream", reason, outcome.WITHOUT_PROGRESS, distances=outcome.replay_lags(seen)) or reason
+
+    def _refuse_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
         cluster = current(seen)
         standbys = [each for each in cluster.members if each.name != member.name]
-        untried = restarts.changes(member)
+        changes = restarts.changes(member)
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
-        if member.name != cluster.leader_name or not untried or is_exempt:
+        if member.name != cluster.leader_name or not changes or is_exempt:
             return None
         for standby in standbys:
             tried = {change for each in self.earlier if each.result.member == standby.name for change in each.tried}
-            if restarts.serves(seen.answer(standby.name)) and not restarts.shares(
-                restarts.changes(standby) - tried, untried
-            ):
+            lacks_changes = restarts.shares(restarts.changes(standby) - tried, changes)
+            if restarts.serves(seen.answer(standby.name)) and not lacks_changes:
                 return None
         return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
 
@@ -208,7 +228,20 @@ class RestartServer(Step[Turn]):
         if isinstance(result, Wait):
             return result
         before = restarts.with_answers(request.keys, request.before.by_name).member(name)
-        return Turn.of(_in_words(result), before)
+        turn = Turn.of(_in_words(result), before)
+        return self._await_effect(seen, turn) if self.options.pending else turn
+
+    def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
+        """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
+        name = self.member.name
+        member = current(seen).member(name) if restarts.serves(seen.answer(name)) else None
+        left = turn.tried & restarts.changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
+        if not left:
+            return turn
+        text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in left))}"
+        sentence = f"The server on {name} was restarted, but {text}."
+        wait = seen.linger("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
+        return wait or Turn(MemberResult(name, RequestOutcome.FAILED, text, sentence=sentence))
 
     def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Turn:
         """Believes "nothing to do" once the member serves. Patroni says the same while another run starts its server."""

@@ -1,6 +1,6 @@
 """The procedure that restarts the servers of one cluster in turn."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from pgctl.cli.context import CommandContext
@@ -63,6 +63,15 @@ class RollingRestart:
     before: Cluster
     members: Sequence[Member]
     options: RestartOptions
+    broken: Collection[str]
+    """These standbys ran without streaming."""
+
+    @classmethod
+    def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
+        """Returns the turns of those among the chosen members that are to restart. Raises as `select_members` does."""
+        cluster = current(seen)
+        broken = [each.name for each in seen.picture.standbys if each.lacks_stream]
+        return cls(cluster, select_members(cluster, chosen, options), options, broken)
 
     def next_step(self, seen: Observation, turns: Sequence[Turn]) -> RestartServer | None:
         """Returns the step of the member whose turn it is, or None after the last one."""
@@ -76,9 +85,8 @@ class RollingRestart:
             options = replace(options, pending=True, version=None)
         if options.scheduled_at is not None:
             return ScheduleRestart(member, options, turns, later)
-        if options.switchover and member.name == seen.keys.leader_name:
-            return RestartBySwitchover(member, options, turns, later)
-        return RestartServer(member, options, turns, later)
+        step = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
+        return step(member, options, turns, later, broken=self.broken)
 
     def _second_turns(self, seen: Observation, turns: Sequence[Turn]) -> list[Member]:
         """Returns the standbys that were restarted too early: the leader came last, and only now has the new settings.

@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import outcome
 from pgctl.model.values.etcd_status import EtcdStatus
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET
@@ -250,3 +251,27 @@ def test_list_and_doctor_show_a_restart_as_pending_only_if_it_would_help(prod, m
     for command, advice in (("list", "Pending restart"), ("doctor", "--pending")):
         shown = prod.run(command, "prod").stdout
         assert "a restart would not lower max_connections" in shown and (advice in shown) == bool(more)
+
+
+def test_no_member_restarts_until_the_one_before_it_streams_again(all_pending, while_waiting):
+    order = record_order(all_pending)
+    all_pending.agent("b").answers["POST", "/restart"] = lambda _: all_pending.member("b", replication_state=None) or DONE
+    while_waiting(lambda: (order.append("b streams"), all_pending.member("b")))
+    assert (all_pending.run(*CRON).exit_code, order) == (0, ["b streams", "c", "a"])
+
+
+def test_a_change_with_which_a_standby_does_not_stream_reaches_no_other_server(all_pending, monkeypatch):
+    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+    order = record_order(all_pending)
+    all_pending.agent("b").answers["POST", "/restart"] = lambda _: all_pending.member("b", replication_state=None) or DONE
+    result = all_pending.run(*CRON)
+    assert (result.exit_code, order) == (1, []) and "a was skipped: b does not stream" in " ".join(result.stderr.split())
+
+
+def test_a_restart_that_leaves_the_change_pending_is_no_turn(all_pending):
+    all_pending.put("config", {"loop_wait": 1})
+    order = record_order(all_pending)
+    for name in "bc":
+        all_pending.agent(name).answers["POST", "/restart"] = lambda _, name=name: pend(all_pending, name, HUGE) or DONE
+    result = all_pending.run(*CRON)
+    assert (result.exit_code, order) == (1, []) and "still pending for huge_pages" in " ".join(result.stderr.split())

@@ -103,12 +103,12 @@ def restart(
 
 def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, seen: Observation) -> Wait | RollingRestart:
     """Returns the turns of the chosen members, by what they have just answered. Raises as `select_members` does."""
-    cluster = current(seen)
-    candidates = [member for member in target.select_members(cluster) if member.name in chosen]
-    members = rolling_restart.select_members(cluster, candidates, wanted)
-    rolling_restart.check_no_failure(cluster, members, wanted)
-    wait = restart_forecast.await_streams(seen) if members and is_unattended and wanted.scheduled_at is None else None
-    return wait or RollingRestart(cluster, members, wanted)
+    if seen.store_error is not None:
+        raise seen.store_error
+    plan = RollingRestart.of(seen, [each for each in target.select_members(current(seen)) if each.name in chosen], wanted)
+    rolling_restart.check_no_failure(plan.before, plan.members, wanted)
+    may_mail = is_unattended and plan.members and wanted.scheduled_at is None
+    return (restart_forecast.await_streams(seen) if may_mail else None) or plan
 
 
 def _restart_fleet(
