@@ -59,13 +59,17 @@ def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
 
 def remedy(cluster: Cluster, failure: FailedStart) -> str:
     """How to take the change back."""
-    stored = {name.lower() for name in json_values.fields(cluster.settings.postgresql.get("parameters"))}
+    stored = _stored_parameters(cluster)
     shared = [each for each in failure.parameters if each.name in stored or not each.new]
     own = [each.name for each in failure.parameters if each not in shared]
     words = [word for each in shared for word in ("-p", f"{each.name}={_former(each)}")]
     ways = [f"with `{' '.join(map(_quoted, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
     ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
     return f"take it back {', and '.join(ways)}"
+
+
+def _stored_parameters(cluster: Cluster) -> set[str]:
+    return {name.lower() for name in json_values.fields(cluster.settings.postgresql.get("parameters"))}
 
 
 def _former(parameter: PendingParameter) -> str:
@@ -174,6 +178,11 @@ def changes(member: Member) -> frozenset[tuple[str, str]]:
     if member.pending_restart and not member.pending_restart_reason:
         return frozenset({UNNAMED_CHANGE})
     return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _shrinks(each))
+
+
+def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
+    """Returns whether one of the member's `changes` may come from the cluster's settings, and so concern all members."""
+    return shares(changes(member), [(name, "") for name in _stored_parameters(cluster)])
 
 
 def shares(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:

@@ -26,7 +26,7 @@ _SLOW_TRIALS = 4.5
 _FIRST_ANSWER = 2.5
 """Seconds for a member to answer with new trials. It waits for them for `_SHARE_OF_TRIALS` of that time."""
 _SHARE_OF_TRIALS = 0.4
-_CLUSTERS_AT_ONCE = 96
+CLUSTERS_AT_ONCE = 96
 """Each member that hangs takes a file descriptor meanwhile, of which a process usually has 1024."""
 
 
@@ -113,7 +113,7 @@ def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: 
     within = 1.0 if quick else 3.0
     poll_dcs = dcs_poll.for_all(context, within) if len(clusters) > 1 else None
     ask = partial(_ask, context, within=within, poll_dcs=poll_dcs)
-    readings = {each.scope: each for each in threads.as_completed(ask, clusters, "cluster", most=_CLUSTERS_AT_ONCE)}
+    readings = {each.scope: each for each in threads.as_completed(ask, clusters, "cluster", most=CLUSTERS_AT_ONCE)}
     return [readings[cluster.scope] for cluster in clusters]
 
 
@@ -134,7 +134,7 @@ def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool =
     entries = fleet.read(context, patterns, to_judge=True)
     if trials:  # a watch has none, and keeps its last screen meanwhile
         context.print_status("asking the members")
-    for result in threads.as_completed(ask, entries, "cluster", most=_CLUSTERS_AT_ONCE):
+    for result in threads.as_completed(ask, entries, "cluster", most=CLUSTERS_AT_ONCE):
         if isinstance(result, Unread):
             yield result
             continue

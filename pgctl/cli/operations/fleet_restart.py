@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn
+from pgctl.cli.doctor import survey
+from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn, rolling_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
@@ -17,10 +18,12 @@ from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import fleet_restarts, request_conflicts, restarts, states
+from pgctl.model import agent_advice, fleet_restarts, request_conflicts, restarts, states
+from pgctl.model import picture as pictures
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
+from pgctl.primitives import threads
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import show_count, show_list
 from pgctl.rest import schema
@@ -58,11 +61,13 @@ class FleetRestart:
         self._unfit: list[ClusterResult] = []
         self._failed: dict[str, Cluster] = {}
         """The clusters in which a server was last seen not to start."""
-        for entry in fleet.read(context, patterns, journal=False):
+        entries = list(fleet.read(context, patterns, journal=False))
+        answered = _with_answers_of_patroni(context, [each.cluster for each in entries if isinstance(each, fleet.Entry)])
+        for entry in entries:
             if isinstance(entry, fleet.Unread):
                 self._unfit.append(_skipped(*entry))
                 continue
-            cluster = entry.cluster
+            cluster = answered.get(entry.cluster.scope, entry.cluster)
             self._note_failures(cluster)
             if entry.malformed:
                 self._unfit.append(_skipped(cluster.scope, entry.malformed[0]))
@@ -154,13 +159,13 @@ class FleetRestart:
         others = restart_turn.await_others(seen, self._options)
         if others is not None:
             return others if isinstance(others, Wait) else seen
-        if self._switches(cluster):
-            return seen.wait("switchover", "a switchover is under way", settings.ttl) or seen
         has_waited = bool(seen.waits) or cluster.failover_request is not None
         unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed(each)]
         if _in_transition(cluster) or (has_waited and (unsettled or fleet_restarts.outage(cluster))):
             return seen.linger("start", "a server has yet to start", 2 * settings.loop_wait) or seen
-        return (restart_forecast.await_streams(seen) if self._pending(cluster) else None) or seen
+        if not self._pending(cluster):
+            return seen
+        return restart_forecast.await_streams(seen) or rolling_restart.await_late_standbys(seen, self._options) or seen
 
     def _restart(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
         """Restarts the members, and waits until the cluster serves. Only then may the next cluster follow."""
@@ -249,6 +254,19 @@ class FleetRestart:
 
 def _in_transition(cluster: Cluster) -> list[Member]:
     return [each for each in cluster.members if each.state in restarts.IN_TRANSITION]
+
+
+def _with_answers_of_patroni(context: CommandContext, clusters: Sequence[Cluster]) -> dict[str, Cluster]:
+    """Returns the clusters that may have members of Patroni, as those report them now. Their keys are a cycle behind."""
+
+    def ask(cluster: Cluster) -> Cluster:
+        answers = context.client.status(cluster.members, budget=context.budget(3.0))
+        return restarts.with_answers(pictures.draw(cluster, answers).cluster, {each.name: each for each in answers})
+
+    asked = [each for each in clusters if agent_advice.PATRONI in agent_advice.programs(each)]
+    if asked:
+        _ = context.client  # made here, so that all threads share it
+    return {each.scope: each for each in threads.as_completed(ask, asked, "cluster", most=survey.CLUSTERS_AT_ONCE)}
 
 
 def _answered(seen: Observation) -> Observation:

@@ -13,7 +13,7 @@ from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sour
 from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.operations.switchover_course import SwitchoverResult
-from pgctl.model import lsn, request_conflicts, sync_eligibility
+from pgctl.model import lsn, sync_eligibility
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Refused
@@ -39,7 +39,7 @@ class RestartBySwitchover(RestartServer):
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
-        if obstacle := super().precondition(seen) or _await_synchronous_standby(seen) or self._await_other_switchover(seen):
+        if obstacle := super().precondition(seen) or _await_synchronous_standby(seen):
             return obstacle
         leader = current(seen).member(name)
         is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
@@ -47,12 +47,6 @@ class RestartBySwitchover(RestartServer):
             return Turn.not_needed(name)
         why = blocker(seen)
         return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
-
-    def _await_other_switchover(self, seen: Observation) -> Wait | None:
-        """A cron job on another host may have requested the same one."""
-        if request_conflicts.under_way(seen.keys, seen.reading.now) is None:
-            return None
-        return seen.wait("switchover", "a switchover is under way", self.options.longest_restart(seen.keys))
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         return self._switchover.send(context, seen)
@@ -78,7 +72,7 @@ class RestartBySwitchover(RestartServer):
             downtime = _write_downtime(request.keys, seen.keys)
             is_final = downtime.least == downtime.most
             wait = None if is_final else seen.linger("downtime", "the downtime is not recorded yet", _JOURNAL_WITHIN)
-            return wait or Turn(_restarted_as_standby(name, moved, downtime.most))
+            return wait or Turn.of(_restarted_as_standby(name, moved, downtime.most), request.keys)
         if seen.keys.leader_name not in (None, name) and (wait := seen.wait("faster", "another run was faster", 1.0)):
             return Again(wait)
         outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED

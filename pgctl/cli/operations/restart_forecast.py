@@ -156,7 +156,7 @@ def _expected(restart: RollingRestart, seen: Observation, unready: Mapping[str, 
     def success(step: Step[Turn]) -> Turn:
         assert isinstance(step, RestartServer)
         outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
-        return Turn.of(MemberResult(step.member.name, outcome), step.member)
+        return Turn.of(MemberResult(step.member.name, outcome), cluster)
 
     turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
     skipped = {

@@ -15,7 +15,7 @@ from pgctl.cli.operations import jobs, outcome, runner
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model import membership, restarts, states
+from pgctl.model import membership, request_conflicts, restarts, states
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
@@ -75,6 +75,8 @@ class Turn(NamedTuple):
     """Why no further server is restarted."""
     tried: frozenset[tuple[str, str]] = frozenset()
     """The server was restarted while these `restarts.changes` were pending."""
+    was_leader: bool = False
+    """The server was restarted while it was the leader's."""
 
     @classmethod
     def skipped(cls, name: str, why: str, *, stops: bool = False) -> "Turn":
@@ -88,14 +90,16 @@ class Turn(NamedTuple):
         return cls(MemberResult(name, RequestOutcome.ALREADY, text, status, sentence=sentence))
 
     @classmethod
-    def of(cls, result: MemberResult, before: Member | None = None) -> "Turn":
-        """Returns the turn with that result, of a member that was as in `before` when it was asked."""
+    def of(cls, result: MemberResult, before: Cluster | None = None) -> "Turn":
+        """Returns the turn with that result, of a member that was asked in the cluster `before`."""
         if result.answer is ApiAnswer.WITHDRAWN:
             return cls(result, f"the restart of {result.member} was withdrawn")
         if left_down(result):
             return cls(result, f"{result.member} did not come up as configured")
-        was_restarted = result.outcome is RequestOutcome.DONE
-        return cls(result, tried=restarts.changes(before) if before and was_restarted else frozenset())
+        member = before.member(result.member) if before else None
+        if before is None or member is None or result.outcome is not RequestOutcome.DONE:
+            return cls(result)
+        return cls(result, tried=restarts.changes(member), was_leader=member.name == before.leader_name)
 
 
 def left_down(result: MemberResult) -> bool:
@@ -117,7 +121,7 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
 
 
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
-    """Waits while a server restarts on another request. Returns why no server is to restart if that one stays down."""
+    """Waits for the restarts and the switchover of others. Returns why no server is to restart if one stays down."""
     cluster = current(seen)
     awaited = restarts.awaited(cluster, seen.restarted)
     if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
@@ -129,8 +133,11 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
         wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
         return wait or f"{name} did not come up again"
-    down = restarts.left_down(cluster, seen.restarted)
-    return None if down is None else f"{down} did not come up again"
+    if (down := restarts.left_down(cluster, seen.restarted)) is not None:
+        return f"{down} did not come up again"
+    if cluster.leader is not None and request_conflicts.under_way(cluster, seen.reading.now) is not None:
+        return seen.wait("switchover", "a switchover is under way", options.longest_restart(cluster))
+    return None
 
 
 @dataclass(frozen=True)
@@ -227,8 +234,7 @@ class RestartServer(Step[Turn]):
         result = _follow_job(seen, request) if answer.answer is ApiAnswer.RESTART_UNFINISHED else answer
         if isinstance(result, Wait):
             return result
-        before = restarts.with_answers(request.keys, request.before.by_name).member(name)
-        turn = Turn.of(_in_words(result), before)
+        turn = Turn.of(_in_words(result), restarts.with_answers(request.keys, request.before.by_name))
         return self._await_effect(seen, turn) if self.options.pending else turn
 
     def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:

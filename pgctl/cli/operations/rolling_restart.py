@@ -8,7 +8,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation
+from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.scheduled_restart import ScheduleRestart
@@ -18,6 +18,8 @@ from pgctl.model.member import Member, Role, State
 from pgctl.model.membership import is_leading
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
+_RELOAD_WITHIN = 2.0
+"""Seconds for Patroni to find out whether settings that it has read need a restart."""
 _STILL_PENDING = (
     "a restart is still pending. A standby gets a lowered limit, such as max_connections, only after its primary has "
     "restarted with it, and it has replayed that"
@@ -56,6 +58,17 @@ def check_no_failure(cluster: Cluster, members: Sequence[Member], options: Resta
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
+class SpareNewLeader(RestartServer):
+    """This takes the place of a standby's turn if it has become the leader, because no such write downtime was announced."""
+
+    def precondition(self, seen: Observation) -> Turn:
+        name = self.member.name
+        leader = current(seen).leader_member
+        if self.options.pending and leader is not None and not leader.pending_restart:
+            return Turn.not_needed(name)
+        return Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
+
+
 @dataclass(frozen=True)
 class RollingRestart:
     """This is what the user has agreed to: these `members` have their turns, in the cluster as it was `before`."""
@@ -75,18 +88,33 @@ class RollingRestart:
 
     def next_step(self, seen: Observation, turns: Sequence[Turn]) -> RestartServer | None:
         """Returns the step of the member whose turn it is, or None after the last one."""
-        left = self.members[len(turns) :] or self._second_turns(seen, turns)
+        left = self._turns_left(turns) or self._second_turns(seen, turns)
         if not left:
             return None
-        member = left[0]
-        later = [each.name for each in left[1:]]
+        member, *others = sorted(left, key=lambda each: self._has_become_leader(seen, each))
+        later = [each.name for each in others]
         options = self.options
         if any(each.result.member == member.name for each in turns):
             options = replace(options, pending=True, version=None)
         if options.scheduled_at is not None:
             return ScheduleRestart(member, options, turns, later)
+        if self._has_become_leader(seen, member) and not self._may_pause_writes(turns):
+            return SpareNewLeader(member, options, turns, later)
         step = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
         return step(member, options, turns, later, broken=self.broken)
+
+    def _turns_left(self, turns: Sequence[Turn]) -> list[Member]:
+        left = list(self.members)
+        for turn in turns[: len(self.members)]:
+            left.remove(next(each for each in left if each.name == turn.result.member))
+        return left
+
+    def _has_become_leader(self, seen: Observation, member: Member) -> bool:
+        return self.before.leader is not None and member.name == seen.keys.leader_name != self.before.leader_name
+
+    def _may_pause_writes(self, turns: Sequence[Turn]) -> bool:
+        """Returns whether one restart of a leader was announced, and is still to come."""
+        return self.before.leader_member in self.members and not any(each.was_leader for each in turns)
 
     def _second_turns(self, seen: Observation, turns: Sequence[Turn]) -> list[Member]:
         """Returns the standbys that were restarted too early: the leader came last, and only now has the new settings.
@@ -112,6 +140,24 @@ class RollingRestart:
 
         turns = runner.run(self.next_step, report, Detail.KEYS if self.options.scheduled_at else Detail.STATUSES)
         return _verified(runner.seen, turns) if self.options.pending else [each.result for each in turns]
+
+
+def await_late_standbys(seen: Observation, options: RestartOptions) -> Wait | None:
+    """Waits one cycle if a change of the cluster's settings is pending only on the leader, beside standbys of Patroni.
+
+    Each of them reads the settings in a cycle of its own. Until it has, it looks like one that runs with the change.
+    """
+    cluster = current(seen)
+    leader = cluster.leader_member
+    if leader is None or options.leader_only or options.scheduled_at or not restarts.awaits_shared_change(cluster, leader):
+        return None
+    standbys = [each for each in cluster.members if each.name != leader.name]
+    late = [each.name for each in standbys if seen.answer(each.name).patroni and not each.pending_restart]
+    if not late or any(map(restarts.changes, standbys)) or seen.restarted:
+        return None
+    return seen.linger(
+        "settings", f"{late[0]} may not have read the settings yet", cluster.settings.loop_wait + _RELOAD_WITHIN
+    )
 
 
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:

@@ -115,3 +115,12 @@ def test_the_primary_is_not_the_first_to_try_a_change(all_pending, trouble):
     result = all_pending.run(*CRON)
     assert (result.exit_code, order) == (1, []) and "no standby was seen to run with" in " ".join(result.stderr.split())
     assert (all_pending.run(*CRON, "a").exit_code, order) == (0, ["a"])
+
+
+@pytest.mark.parametrize("words", [CRON, (*CRON, "--all")])
+def test_a_standby_that_notices_a_change_later_than_the_leader_still_tries_it_first(prod, while_waiting, words):
+    order = record_order(prod)
+    prod.put("config", {"postgresql": {"parameters": {"huge_pages": "on"}}})
+    prod.agent("a").answers["GET", "/patroni"][1].update(pending_restart=True, pending_restart_reason=HUGE)  # before its key
+    while_waiting(lambda: prod.member("c", pending_restart=True, pending_restart_reason=HUGE))
+    assert (prod.run(*words).exit_code, order) == (0, ["c", "a"])

@@ -275,3 +275,29 @@ def test_a_restart_that_leaves_the_change_pending_is_no_turn(all_pending):
         all_pending.agent(name).answers["POST", "/restart"] = lambda _, name=name: pend(all_pending, name, HUGE) or DONE
     result = all_pending.run(*CRON)
     assert (result.exit_code, order) == (1, []) and "still pending for huge_pages" in " ".join(result.stderr.split())
+
+
+def fail_over_to_c(prod, order):
+    """Has b's restart coincide with a failover to c, after which a is a standby with its change still pending."""
+
+    def answer(_):
+        order.append("b")
+        prod.put("leader", "c")
+        prod.member("c", "primary", pending_restart=True, pending_restart_reason=HUGE)
+        prod.member("a", pending_restart=True, pending_restart_reason=HUGE)
+        return DONE
+
+    prod.agent("b").answers["POST", "/restart"] = answer
+
+
+def test_a_member_that_has_become_the_leader_goes_last(all_pending):
+    order = record_order(all_pending)
+    fail_over_to_c(all_pending, order)
+    assert (all_pending.run(*CRON).exit_code, order) == (0, ["b", "a", "c"])
+
+
+def test_a_restart_of_standbys_spares_one_that_has_become_the_leader(all_pending):
+    order = record_order(all_pending)
+    fail_over_to_c(all_pending, order)
+    result = all_pending.run(*CRON, "--role", "replica")
+    assert (result.exit_code, order) == (1, ["b"]) and "has become the leader" in " ".join(result.stderr.split())

@@ -108,7 +108,8 @@ def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, 
     plan = RollingRestart.of(seen, [each for each in target.select_members(current(seen)) if each.name in chosen], wanted)
     rolling_restart.check_no_failure(plan.before, plan.members, wanted)
     may_mail = is_unattended and plan.members and wanted.scheduled_at is None
-    return (restart_forecast.await_streams(seen) if may_mail else None) or plan
+    wait = restart_forecast.await_streams(seen) if may_mail else None
+    return wait or rolling_restart.await_late_standbys(seen, wanted) or plan
 
 
 def _restart_fleet(
