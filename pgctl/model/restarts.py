@@ -107,7 +107,7 @@ def waiting(member: Member | None) -> tuple[str, ...]:
 
 def is_due(cluster: Cluster, member: Member) -> bool:
     """Whether a restart is pending that brings something, now or after the leader's."""
-    stuck = bool(waiting(cluster.leader_member)) or member.state == State.RESTORED
+    stuck = bool(waiting(cluster.leader_member)) or member.state == State.RESTORED or member.delayed_by > 0
     return member.pending_restart and not (stuck and in_vain(member.pending_restart_reason))
 
 
@@ -138,7 +138,7 @@ def in_vain(changes: Iterable[PendingParameter]) -> bool:
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
     """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
-    return bool(waiting(cluster.member(name))) and not shrinking(cluster.leader_member)
+    return bool(waiting(cluster.member(name))) and not (cluster.leader_member and may_shrink(cluster.leader_member))
 
 
 # --- whether a member has had its turn ------------------------------------------------------------------------------
@@ -202,9 +202,10 @@ def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
     """
     standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
     leader = [each for each in members if each.name == cluster.leader_name]
-    if not leader or not lowers(leader[0]):
+    is_named_by_standbys = bool(leader) and UNNAMED_CHANGE in changes(leader[0]) and any(map(shrinking, standbys))
+    if not leader or not (lowers(leader[0]) or is_named_by_standbys):
         return (*standbys, *leader)
-    early = [each for each in standbys if len(each.pending_restart_reason) > len(shrinking(each))]
+    early = [each for each in standbys if changes(each)]
     return (*early, *leader, *standbys)
 
 

@@ -19,12 +19,15 @@ from pgctl.model import membership, request_conflicts, restarts, states
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
+from pgctl.model.expectations import Expected
 from pgctl.model.member import Member, State
 from pgctl.primitives.units import parse_duration, parse_seconds
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
 
+_DELAY_SHOWS_WITHIN = 5.0
+"""Seconds in which a standby that is not delayed replays the WAL of its primary's restart."""
 _AWAITING_RESTART = "waiting for the end of its restart"
 
 
@@ -88,6 +91,12 @@ class Turn(NamedTuple):
         text = "nothing to do: the conditions are not met"
         sentence = f"The server on {name} does not need a restart."
         return cls(MemberResult(name, RequestOutcome.ALREADY, text, status, sentence=sentence))
+
+    @classmethod
+    def deferred(cls, name: str) -> "Turn":
+        text = "nothing to do yet: it cannot have the lowered limits until it has replayed them"
+        sentence = f"The server on {name} gets the lowered limits by a later restart, once it has replayed them."
+        return cls(MemberResult(name, RequestOutcome.ALREADY, text, sentence=sentence))
 
     @classmethod
     def of(cls, result: MemberResult, before: Cluster | None = None) -> "Turn":
@@ -203,9 +212,12 @@ class RestartServer(Step[Turn]):
     def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
         """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""
         cluster = current(seen)
+        if member.pending_restart and not restarts.is_due(cluster, member):
+            return Turn.deferred(member.name) if self.options.pending else None
         if restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
-            longest = restarts.REPLAY_WITHIN + cluster.settings.loop_wait
+            is_probably_delayed = may_be_delayed(seen, member.name)
+            longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
             if wait := seen.linger("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
         is_last_turn = member.name not in self.later
@@ -261,6 +273,14 @@ class RestartServer(Step[Turn]):
         if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):
             return wait
         return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
+
+
+def may_be_delayed(seen: Observation, name: str) -> bool:
+    """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL left to replay."""
+    shown = seen.picture.members[name]
+    answer = seen.answer(name)
+    holds_wal = shown.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
+    return answer.patroni and shown.member.tags.nofailover and holds_wal
 
 
 def _may_have_to_replay(seen: Observation, standby: Member) -> bool:

@@ -9,7 +9,7 @@ from pgctl.cli.operations import outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
+from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current, may_be_delayed
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.scheduled_restart import ScheduleRestart
 from pgctl.model import restarts
@@ -128,7 +128,8 @@ class RollingRestart:
         if any(each.name == self.before.leader_name for each in pending):
             return []
         done = {each.result.member for each in turns[len(self.members) :]}
-        return [each for each in pending if each.name not in done and each.name != seen.keys.leader_name]
+        standbys = (each for each in pending if each.name != seen.keys.leader_name)
+        return [each for each in standbys if each.name not in done and not may_be_delayed(seen, each.name)]
 
     def run(self, context: CommandContext, runner: Runner) -> list[MemberResult]:
         """Restarts the members, and prints each result."""
@@ -169,14 +170,15 @@ def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
 
 
 def _verified(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
-    """Returns the results, with a failure in place of a member's last one if its restart is still pending."""
+    """Returns the results, with a failure for each member whose restart is still pending, unless that is for a delay."""
     results = [each.result for each in turns]
     last_places = {result.member: place for place, result in enumerate(results)}
     for member in _still_pending(seen, turns):
+        place = last_places[member.name]
         sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING}."
-        results[last_places[member.name]] = MemberResult(
-            member.name, RequestOutcome.FAILED, _STILL_PENDING, sentence=sentence
-        )
+        failure = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING)
+        is_left_to_later_run = may_be_delayed(seen, member.name)
+        results[place] = (results[place] if is_left_to_later_run else failure)._replace(sentence=sentence)
     return results
 
 

@@ -301,3 +301,22 @@ def test_a_restart_of_standbys_spares_one_that_has_become_the_leader(all_pending
     fail_over_to_c(all_pending, order)
     result = all_pending.run(*CRON, "--role", "replica")
     assert (result.exit_code, order) == (1, ["b"]) and "has become the leader" in " ".join(result.stderr.split())
+
+
+def test_a_delayed_standby_gets_a_lowered_limit_from_a_later_run(prod, while_waiting):
+    order = record_order(prod)
+    pend(prod, "a", lowered())
+    pend(prod, "b", lowered(waits=True), pgctl={"delayed_by": 3600})
+    while_waiting(lambda: 1 / 0)
+    assert (prod.run(*CRON).output, order) == ("", ["a"])
+    pend(prod, "a", {})
+    assert "--pending" not in prod.run("doctor").stdout
+    pend(prod, "b", lowered(), pgctl={"delayed_by": 3600})
+    assert (prod.run(*CRON).output, order) == ("", ["a", "b"])
+
+
+def test_the_standbys_name_the_lowered_limit_of_a_leader_that_names_none(prod):
+    order = record_order(prod)
+    prod.member("a", "primary", pending_restart=True)
+    pend(prod, "b", lowered())
+    assert (prod.run(*CRON).output, order) == ("", ["a", "b"])
