@@ -12,13 +12,14 @@ from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Election
 from pgctl.model.events import Journal
+from pgctl.model.expectations import Expected
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.picture import WalLag
 from pgctl.model.promotion_losses import Kind, Wal
-from pgctl.primitives.units import show_bytes, show_duration
+from pgctl.primitives.units import show_bytes, show_duration, show_list
 
 NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
@@ -169,10 +170,24 @@ def of_restart(
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
             writes = measured(cluster.journal, "restart")
         else:
-            steps.append(f"{member.name} will be restarted{condition}, and stream again.")
+            steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
     return Forecast("restart", tuple(steps), writes, loss, problems)
+
+
+def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:
+    picture = pictures.draw(cluster)
+    expected = picture.members[member.name].expected if member.name in picture.members else Expected.STREAMS
+    if expected is Expected.FOLLOWS_ARCHIVE:
+        afterwards = "follow the archive again"
+    elif member.delayed_by or expected is Expected.UNKNOWN:
+        afterwards = "stream again once it has replayed its WAL"
+    else:
+        afterwards = "stream again"
+    dependents = picture.dependents(member.name)
+    meanwhile = f" Meanwhile {show_list(dependents)} will receive no WAL." if dependents else ""
+    return f"{member.name} will be restarted{condition}, and {afterwards}.{meanwhile}"
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:

@@ -159,12 +159,11 @@ def _expected(restart: RollingRestart, seen: Observation, unready: Mapping[str, 
         return Turn.of(MemberResult(step.member.name, outcome), cluster)
 
     turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
-    skipped = {
-        each.result.member: f"is skipped: {each.result.text}" for each in turns if each.result.outcome not in SUCCESSFUL
-    }
-    expected = of_restart(
-        cluster, restart.members, {**skipped, **unready}, _when(options), _conditions(options), moves=options.switchover
-    )
+    results = (each.result for each in turns if each.result.outcome not in SUCCESSFUL)
+    skipped = {result.member: f"will be skipped: {result.text}" for result in results} | dict(unready)
+    expected = of_restart(cluster, restart.members, skipped, _when(options), _conditions(options), moves=options.switchover)
+    again = "will be restarted once more if a limit such as max_connections is lowered"
+    expected = expected._replace(steps=(*expected.steps, *(f"{name} {again}." for name in restart.may_go_twice)))
     standby = _blocks_commits(cluster, restart.members, down)
     if standby is None:
         return expected

@@ -103,6 +103,13 @@ class RollingRestart:
         step = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
         return step(member, options, turns, later, broken=self.broken)
 
+    @property
+    def may_go_twice(self) -> list[str]:
+        """The standbys that `_second_turns` may yet add."""
+        ends_with_leader = bool(self.members) and self.members[-1].name == self.before.leader_name
+        standbys = self.members[:-1] if ends_with_leader and not self.options.scheduled_at else ()
+        return [each.name for each in standbys if restarts.UNNAMED_CHANGE in restarts.changes(each)]
+
     def _turns_left(self, turns: Sequence[Turn]) -> list[Member]:
         left = list(self.members)
         for turn in turns[: len(self.members)]:

@@ -124,3 +124,8 @@ def test_a_standby_that_notices_a_change_later_than_the_leader_still_tries_it_fi
     prod.agent("a").answers["GET", "/patroni"][1].update(pending_restart=True, pending_restart_reason=HUGE)  # before its key
     while_waiting(lambda: prod.member("c", pending_restart=True, pending_restart_reason=HUGE))
     assert (prod.run(*words).exit_code, order) == (0, ["c", "a"])
+
+
+def test_a_second_turn_is_announced(prod):
+    Patroni(prod, {})
+    assert "b will be restarted once more if a limit" in prod.run("restart", "--dry-run").stdout

@@ -320,3 +320,24 @@ def test_the_standbys_name_the_lowered_limit_of_a_leader_that_names_none(prod):
     prod.member("a", "primary", pending_restart=True)
     pend(prod, "b", lowered())
     assert (prod.run(*CRON).output, order) == ("", ["a", "b"])
+
+
+def test_the_question_and_the_dry_run_say_what_each_standby_does_afterwards(prod):
+    prod.member("b", pgctl={"delayed_by": 3600})
+    prod.member("c", tags={"replicatefrom": "b"})
+    prod.member("d", tags={"nostream": True})
+    steps = [
+        "b will be restarted, and stream again once it has replayed its WAL. Meanwhile c will receive no WAL.",
+        "c will be restarted, and stream again.",
+        "d will be restarted, and follow the archive again.",
+        "a will be restarted, and stay the leader.",
+    ]
+    assert prod.rows("restart", "--dry-run")["steps"] == steps
+    assert "\n".join(steps) in prod.run("restart", input="n\n").stdout
+
+
+def test_the_dry_run_says_that_the_primary_would_not_go_first(all_pending):
+    for name in "bc":
+        all_pending.agent(name).close()
+    result = all_pending.run("restart", "--pending", "--dry-run")
+    assert result.exit_code == 1 and "a will be skipped." in result.stdout and "Writes will not pause." in result.stdout
