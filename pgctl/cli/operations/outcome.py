@@ -15,6 +15,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model import error_messages, lsn, membership, sync_eligibility
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
+from pgctl.model.expectations import Expected
 from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
@@ -70,9 +71,20 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
         unseen = missing(before, seen.keys, seen.reading, started)
     if unseen is not None:
         return seen.wait("service", unseen, WITHOUT_PROGRESS, distances=replay_lags(seen)) or Service(unseen)
+    if wait := _await_possible_delays(before, started, seen):
+        return wait
     remaining = aftermath(before, seen.keys, seen.reading, started)
     reported_within = 2 * seen.keys.settings.loop_wait + _REPORTED_WITHIN
     return (seen.linger("reports", remaining[0], reported_within) if remaining else None) or Service(None, remaining)
+
+
+def _await_possible_delays(before: Cluster, started: Collection[str], seen: Observation) -> Wait | None:
+    """Waits for a standby of Patroni that may be delayed, for as long as its replay gains on the leader."""
+    in_service = _in_service(before)
+    unknown = (each.name for each in seen.picture.standbys if each.expected is Expected.UNKNOWN)
+    names = [name for name in unknown if name in started or name in in_service]
+    lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
+    return seen.linger("replay", f"{names[0]} has WAL to replay", _REPORTED_WITHIN, distances=lags) if names else None
 
 
 def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
@@ -82,7 +94,7 @@ def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection
     writes = judge.writes(reading)
     if not writes.work and now.settings.standby_cluster is None:
         return writes.why
-    in_service = {each.name for each in before.members if membership.is_streaming(each) or membership.is_leading(each)}
+    in_service = _in_service(before)
     late = [f"{name} is unreachable" for name in started if now.member(name) is None]
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
@@ -110,6 +122,10 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     return [*new, "no standby is synchronous yet"] if lacks_synchronous_standby(reading.picture.cluster) else new
 
 
+def _in_service(cluster: Cluster) -> set[str]:
+    return {each.name for each in cluster.members if membership.is_streaming(each) or membership.is_leading(each)}
+
+
 def _answers(reading: Reading, name: str) -> bool:
     return name in reading.by_name and reading.by_name[name].answered
 
@@ -119,8 +135,9 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
         return False
     streaming = (member for member in cluster.members if membership.is_streaming(member))
-    able = [member.name for member in streaming if sync_eligibility.obstacle(cluster, member) is None]
-    is_listed = cluster.sync.leads(cluster.leader.name) and any(map(cluster.sync.is_standby, able))
+    able = [member for member in streaming if sync_eligibility.obstacle(cluster, member) is None]
+    awaited = [member for member in able if not member.tags.nofailover] or able
+    is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(each.name) for each in awaited)
     return bool(able) and not is_listed
 
 

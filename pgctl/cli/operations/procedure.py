@@ -138,9 +138,17 @@ class Observation:
         deadline = progress.at + patience if self.time_limit is None else self.time_limit
         return Wait(subject, reason, progress, notes or {}) if self.now < deadline else None
 
-    def linger(self, subject: str, reason: str, longest: float, *, notes: Mapping[str, str] | None = None) -> Wait | None:
+    def linger(
+        self,
+        subject: str,
+        reason: str,
+        longest: float,
+        *,
+        distances: Mapping[str, int] | None = None,
+        notes: Mapping[str, str] | None = None,
+    ) -> Wait | None:
         """Returns a Wait for something that the procedure can do without. A long --timeout does not prolong it."""
-        wait = self.wait(subject, reason, longest, notes=notes)
+        wait = self.wait(subject, reason, longest, distances=distances, notes=notes)
         return wait if wait is not None and self.now < wait.progress.at + longest else None
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.cli.operations import outcome, switchover_course
-from tests.unit.cli.fake_cluster import BUDGET
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 
 
 @pytest.fixture
@@ -105,3 +105,21 @@ def test_a_switchover_does_not_wait_for_a_host_that_was_lost_before(prod, while_
     while_waiting(lambda: 1 / 0)
     result = prod.run("switchover", "b", "--force")
     assert result.exit_code == 0 and "do not stream from it yet: c" in result.output
+
+
+def test_a_standby_that_is_never_promoted_does_not_make_a_failover_possible(prod, while_waiting):
+    prod.put("config", {"synchronous_mode": "quorum"})
+    prod.put("sync", {"leader": "a", "sync_standby": "c"})
+    prod.member("c", tags={"nofailover": True})
+    status_of(prod, "a").update(replication=[{"application_name": "c", "sync_state": "quorum"}])
+    on_request(prod, "b", "/restart", lambda: None)
+    while_waiting(lambda: prod.put("sync", {"leader": "a", "sync_standby": "b,c", "quorum": 1}))
+    assert prod.run("restart", "b", "--force").exit_code == 0
+    assert prod.get("sync")["sync_standby"] == "b,c"
+
+
+def test_a_standby_of_patroni_that_still_replays_is_awaited(prod, while_waiting):
+    on_request(prod, "b", "/restart", lambda: prod.member("b", replication_state=None, replay_lsn=OPTIME - 100))
+    while_waiting(lambda: prod.member("b"))
+    assert prod.run("restart", "b", "--force").exit_code == 0
+    assert prod.get("members/b")["replication_state"] == "streaming"
