@@ -59,6 +59,10 @@ class ClonePlan(NamedTuple):
         """Why the present data would have to be deleted before the clone."""
         return self.method_obstacle or self.lack_of_space
 
+    def why_not_kept(self, *, can_set_aside: bool) -> str | None:
+        """Returns why the present data must go first. A directory that is set aside is out of every method's way."""
+        return self.lack_of_space if can_set_aside else self.data_go_first
+
 
 def plan(
     volumes: Sequence[Volume], method_obstacle: str | None, *, unmeasured: str | None = None, loss_accepted: bool = False

@@ -3,7 +3,7 @@
 The waiting time is not a guess: the event history records the write downtime of earlier events.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.model import election, holdups, promotion_losses, replay, sync_candidate
@@ -275,19 +275,28 @@ def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
     return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 
 
-def reinit_step(name: str, why_data_go_first: str | None) -> str:
+def reinit_step(name: str, why_data_go_first: str | None, *, sets_aside: bool = False) -> str:
     """Says what a reinitialization does with the data of that member."""
-    if why_data_go_first is None:
-        return f"{name} will be stopped and cloned again. Its present data will be deleted once the clone works."
-    return f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
+    if why_data_go_first is not None:
+        return (
+            f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
+        )
+    if sets_aside:
+        kept = "may have commits that no other member has, so it stays beside the new data directory until you delete it"
+        return f"{name} will be stopped and cloned again. Its present data {kept}."
+    return f"{name} will be stopped and cloned again. Its present data will be deleted once the clone works."
 
 
 def of_reinit(
-    cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str], data_go_first: Mapping[str, str]
+    cluster: Cluster,
+    members: Sequence[Member],
+    unready: Mapping[str, str],
+    data_go_first: Mapping[str, str],
+    set_aside: Collection[str] = (),
 ) -> Forecast:
     names = [member.name for member in members]
-    ready = [member for member in members if member.name not in unready]
-    steps = [reinit_step(member.name, data_go_first.get(member.name)) for member in ready]
+    ready = [name for name in names if name not in unready]
+    steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
     stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
     able = election.eligible(Election(cluster, made_synchronous=True), stored)
@@ -298,5 +307,6 @@ def of_reinit(
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to clone")
-    loss = f"Any data that is only on {', '.join(names)} will be lost."
+    deleted = [name for name in names if name not in set_aside]
+    loss = f"Any data that is only on {', '.join(deleted)} will be lost." if deleted else NO_LOSS
     return Forecast("reinitialization", tuple(steps), writes, loss, problems)

@@ -16,7 +16,7 @@ from pgctl.primitives.units import Wall, parse_int
 if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
     from pgctl.model.peer_status import PeerStatus
 
-_FAILED = (State.START_FAILED, State.RESTART_FAILED)
+FAILED_STATES = (State.START_FAILED, State.RESTART_FAILED)
 
 IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 REPLAY_WITHIN = 30.0
@@ -41,7 +41,7 @@ def version_error(text: str) -> str | None:
 def has_failed(member: Member) -> bool:
     """Whether its server has fallen back to its former settings, or does not start at all."""
     tries_again = member.state == State.STARTING and bool(member.problems)
-    return member.failed_start is not None or member.state in _FAILED or tries_again
+    return member.failed_start is not None or member.state in FAILED_STATES or tries_again
 
 
 def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:

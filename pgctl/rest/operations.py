@@ -44,6 +44,8 @@ class Reinitialize(NamedTuple):
 class ReinitializePlan(NamedTuple):
     data_go_first: str | None
     refusal: str | None
+    sets_aside: bool = False
+    """The present data may have what no other member has, and stay on the host after the clone."""
 
 
 class Forget(NamedTuple):

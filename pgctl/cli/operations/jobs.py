@@ -8,7 +8,7 @@ from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 
 JobState = tuple[RequestOutcome, str]
@@ -41,5 +41,7 @@ def _ended(judge: Judge, seen: Observation) -> Wait | dict[str, MemberResult]:
     notes = {name: result.text for name, result in results.items()}
     is_at_work = any(result.outcome is RequestOutcome.STARTED for result in results.values())
     reason = f"the work on {', '.join(results)} has not ended"
-    wait = seen.wait("job", reason, WITHOUT_NEWS, is_at_work=is_at_work, notes=notes)
+    is_starting = any(seen.answer(name).state == State.STARTING for name in results)
+    patience = max(WITHOUT_NEWS, seen.keys.settings.primary_start_timeout) if is_starting else WITHOUT_NEWS
+    wait = seen.wait("job", reason, patience, is_at_work=is_at_work, notes=notes)
     return wait or {name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()}

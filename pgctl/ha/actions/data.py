@@ -53,11 +53,12 @@ def rebuild_job(view: ReadView) -> Rebuild:
     after_reset = divergence.upstream_was_reset(view)
     if after_reset or (view.missing_wal and not request):  # a backup may end at the same gap; this method brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
+    is_from_backup = request is not None and bool(view.server.restored_to)  # the same restore would bring it back
     job = Rebuild(
         source=upstreams.source(view),
         conf=conf,
         why=why,
-        own_wal=divergence.holds_own_wal(view),
+        own_wal=divergence.holds_own_wal(view) and not is_from_backup,
         only_copy=after_reset,
         wal_end=irreversible.wal_to_replace(view),
     )

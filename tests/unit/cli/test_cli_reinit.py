@@ -41,3 +41,16 @@ def test_a_clone_that_cannot_fit_is_not_requested(prod: FakeCluster) -> None:
         result = prod.run("reinit", "b", option)
         assert result.exit_code == 1 and "it needs 2 TB" in result.output and "BEFORE" not in result.output
     assert not requests(prod, "b")
+
+
+def test_data_that_are_set_aside_are_not_announced_as_deleted(prod: FakeCluster) -> None:
+    prod.agent("b").answers["POST", "/reinitialize-check"] = (200, {"data_go_first": None, "sets_aside": True})
+    for words in (("--dry-run",), ("--force",), ()):
+        said = prod.run("reinit", "b", *words, input="n\n").stdout
+        assert "until you delete it" in said and "will be deleted" not in said and "b will be lost" not in said
+
+
+def test_a_clone_of_patroni_that_does_not_start_ends_the_wait(prod: FakeCluster) -> None:
+    prod.agent("b").answers["POST", "/reinitialize"] = lambda _: prod.member("b", state="start failed") or (200, "")
+    result = prod.run("reinit", "b", "--force", "--wait")
+    assert result.exit_code == 1 and "its server failed to start" in result.stdout

@@ -71,3 +71,10 @@ def test_a_clone_that_has_not_helped_is_made_from_the_leader_and_then_ever_later
     assert not server.rebuild_allowed(replace(cloned(twice), now=twice.now + 11))
     streams = observed(replace(twice, server=replace(twice.server, replication_state="streaming")))
     assert server.rebuild_allowed(streams) and upstream.source(streams).name == "c"
+
+
+def test_a_requested_clone_sets_aside_what_has_diverged_unless_it_was_restored_from_a_backup():
+    view = after_reset("order reinit")
+    diverged = replace(view, upstream_history=view.upstream_history._replace(parted=Parting.SEEN_BY_REWIND))
+    restored = replace(diverged, server=replace(view.server, restored_to="2030-01-01T00:00:00+00:00"))
+    assert [data.rebuild_job(each).own_wal for each in (diverged, restored)] == [True, False]

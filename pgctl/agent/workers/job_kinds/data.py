@@ -57,7 +57,7 @@ def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
     plan = steps.server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
     if plan.refusal:
         raise clone_plan.refused(plan.refusal)
-    obstacle = plan.lack_of_space if can_set_aside else plan.data_go_first
+    obstacle = plan.why_not_kept(can_set_aside=can_set_aside)
     if obstacle and job.permission is None:
         hint = _ACCEPT_LOSS if job.only_copy else _FREE_SPACE
         raise NotBegun("the present data cannot be kept during a clone", detail=obstacle, hint=hint)

@@ -14,11 +14,11 @@ from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
-from pgctl.model import clone_plan
+from pgctl.model import clone_plan, restarts, states
 from pgctl.model.api_answers import ApiAnswer
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import of_reinit, reinit_step
-from pgctl.model.member import Member, nothing
+from pgctl.model.member import Member, State, nothing
 from pgctl.model.membership import is_streaming
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
@@ -31,11 +31,12 @@ _NO_PLAN = "its agent does not say that it can keep them"
 
 
 class Plans(NamedTuple):
-    """What the members have found by measuring their disks and the source. Each field has a reason by member name."""
+    """What the members have found by measuring their disks and the source. Each mapping has a reason by member name."""
 
     refusals: dict[str, str]
     data_go_first: dict[str, str]
     unknown: dict[str, str]
+    set_aside: set[str]
 
     @property
     def at_risk(self) -> dict[str, str]:
@@ -112,7 +113,7 @@ def reinit(
     if dry_run:
         permission.check(context, members, schema.REINITIALIZE)
         unready = forecast.unready(context, members, busy=not force)
-        predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk)
+        predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk, plans.set_aside)
         return context.print_output(forecast.render(cluster.scope, predicted))
     if refusals:
         detail = "; ".join(f"{name} {refusal}" for name, refusal in refusals.items())
@@ -120,11 +121,14 @@ def reinit(
             "the reinitialization is not possible, and nothing was changed", detail=detail, hint=clone_plan.HINT
         )
     risks = [_risk(cluster, member) for member in members if accept_data_loss]
+    steps = {
+        str(each.name): reinit_step(each.name, plans.at_risk.get(each.name), sets_aside=each.name in plans.set_aside)
+        for each in members
+    }
     if force:
-        context.print_message(*(reinit_step(name, reason) for name, reason in plans.data_go_first.items()), *risks)
+        context.print_message(*(steps[name] for name in (*plans.data_go_first, *sorted(plans.set_aside))), *risks)
     else:
-        steps = [reinit_step(member.name, plans.at_risk.get(member.name)) for member in members]
-        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps, *risks)
+        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps.values(), *risks)
     before = _read_before(context, members) if wait else {}
     results = Runner(context, cluster).take(Reinitialization(members, body, plans))
     if wait:
@@ -159,7 +163,7 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
     statuses = member_operations.ask_status(context, members)
     alive = [member for member, status in zip(members, statuses, strict=True) if status.answered]
-    plans = Plans({}, {}, {member.name: _NO_PLAN for member in members})
+    plans = Plans({}, {}, {member.name: _NO_PLAN for member in members}, set())
     for result in member_operations.send(context, alive, operations.PLAN_CLONE, body):
         if plan := result.read(operations.PLAN_CLONE):
             del plans.unknown[result.member]
@@ -167,6 +171,8 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
                 plans.refusals[result.member] = plan.refusal
             elif plan.data_go_first:
                 plans.data_go_first[result.member] = plan.data_go_first
+            elif plan.sets_aside:
+                plans.set_aside.add(result.member)
     return plans
 
 
@@ -203,9 +209,9 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
         raise UsageError("no member is named", hint=f"Standbys of {cluster.scope}: {', '.join(standbys) or 'none'}.")
     members = target.select_members(cluster, names)
     if any(member.name == cluster.leader_name for member in members):
-        raise PgctlError(
-            f"{cluster.leader_name} is the leader: its data cannot be deleted", hint="Use `pgctl switchover` first."
-        )
+        has_candidate = any(each.name != cluster.leader_name and not each.tags.nofailover for each in cluster.members)
+        hint = "Use `pgctl switchover` first." if has_candidate else "No standby could take over from it."
+        raise PgctlError(f"{cluster.leader_name} is the leader: its data cannot be deleted", hint=hint)
     return members
 
 
@@ -236,6 +242,10 @@ def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) 
     if explanation.get("withheld"):
         return RequestOutcome.STARTED, f"waits, because {explanation['withheld']}"
     failure = str(explanation.get("last_failure") or "")
+    if now.patroni and now.state in restarts.FAILED_STATES:
+        return RequestOutcome.FAILED, f"its server {states.predicate(now.state)}"
+    if now.patroni and now.state == State.STARTING:  # it says the same while it tries again and again
+        return RequestOutcome.UNKNOWN, now.state
     if now.state != "running":
         failed = failure and now.state != "creating replica"
         return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
