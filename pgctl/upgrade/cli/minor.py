@@ -11,8 +11,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login
 from pgctl.model import agent_advice, forecast, sync_eligibility
 from pgctl.model.cluster import Cluster
+from pgctl.model.expectations import Expected
 from pgctl.model.forecast import Forecast
-from pgctl.model.member import Member
+from pgctl.model.member import Member, State
 from pgctl.model.picture import Picture
 from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
@@ -58,13 +59,23 @@ def make_plan(picture: Picture, installed: Installed) -> Plan:
     changes = {*installed.servers, *agents.restartable(installed.agents)}
     waiting = [member for member in cluster.members if member.name in changes]
     ordered = tuple(sorted(waiting, key=lambda member: (member.name == cluster.leader_name, member.name)))
-    return Plan(ordered, (*_blockers(picture, installed), *_only_synchronous(cluster, ordered)))
+    return Plan(
+        ordered,
+        (*_blockers(picture, installed), *_without_candidate(cluster, ordered), *_only_synchronous(cluster, ordered)),
+    )
+
+
+def problems(picture: Picture) -> tuple[str, ...]:
+    """Returns what keeps members out of service. A standby that follows the archive is behind by design."""
+    followers = (each for each in picture.standbys if each.expected is Expected.FOLLOWS_ARCHIVE)
+    sound = [each.name for each in followers if each.member.state == State.RUNNING and not each.member.problems]
+    return availability.problems(picture, excused=sound)
 
 
 def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
     cluster = picture.cluster
-    found = list(availability.problems(picture))
+    found = list(problems(picture))
     if cluster.upgrade.keeper:
         found.append(
             f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
@@ -90,6 +101,14 @@ def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
                 f"{name} has no binaries of the version that runs, in {', '.join(host.looked_in) or 'the search path'}"
             )
     return tuple(found)
+
+
+def _without_candidate(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
+    """Blocks an upgrade whose last step, the switchover, would be refused."""
+    standbys = [each for each in cluster.members if each.name != cluster.leader_name]
+    if cluster.leader_member not in waiting or not standbys or not all(each.tags.nofailover for each in standbys):
+        return ()
+    return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
 
 
 def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:

@@ -20,7 +20,6 @@ from pgctl.upgrade import outdated
 from pgctl.upgrade.cli import agents, minor
 from pgctl.upgrade.cli.minor import Installed
 from pgctl.upgrade.outdated import AgentRelease
-from pgctl.verdict import availability
 
 _STREAMS_WITHIN = 120.0
 """Seconds for a standby that has started to stream again, and to catch up."""
@@ -67,7 +66,7 @@ class _UpgradeStep(RestartServer):
         name = self.member.name
         if seen.store_error is not None:
             raise seen.store_error
-        problems = availability.problems(seen.picture)
+        problems = minor.problems(seen.picture)
         if self.earlier and problems and (wait := _wait(seen, "; ".join(problems))):
             return wait
         if self.blockers:
@@ -133,7 +132,7 @@ class UpgradeAgent(_UpgradeStep):
 def _missing(seen: Observation, name: str) -> str | None:
     """Returns why the next member may not restart yet: some member has a problem, or this one does not stream."""
     by_keys = pictures.draw(seen.keys)  # the leader's agent goes by these
-    if problems := availability.problems(seen.picture) or availability.problems(by_keys):
+    if problems := minor.problems(seen.picture) or minor.problems(by_keys):
         return "; ".join(problems)
     shown = seen.picture.members.get(name)
     is_back = seen.answer(name).answered and shown is not None and (shown.streams or not shown.expected.is_to_stream)

@@ -551,3 +551,23 @@ def test_a_minor_upgrade_goes_by_the_answers_and_not_by_older_keys(prod: FakeClu
 def test_no_restart_is_announced_for_an_etcd_of_which_nothing_is_known() -> None:
     hosts = {"b": EtcdHost(problem="b: no answer")}
     assert (etcd.steps(hosts), etcd.blockers(hosts)) == ((), ("b: no answer",))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"pgctl": {"delayed_by": 3600}}, {"tags": {"nostream": True}, "lag": 16 * 1024**2}],
+    ids=["delayed", "nostream"],
+)
+def test_a_minor_upgrade_does_not_wait_for_a_standby_that_is_not_to_stream(prod: FakeCluster, fields) -> None:
+    installed(prod, "b", "c")
+    prod.member("b", replication_state=None, **fields)
+    done = prod.run("upgrade", "--force")
+    assert (done.exit_code, restarts(prod)) == (0, ["b", "c"]) and "The server on b was restarted.\n" in done.stdout
+
+
+def test_a_minor_upgrade_does_not_begin_if_no_standby_may_take_over(prod: FakeCluster) -> None:
+    installed(prod, "a", "b", "c")
+    for name in "bc":
+        prod.member(name, tags={"nofailover": True})
+    refused = prod.run("upgrade", "--force")
+    assert (refused.exit_code, restarts(prod)) == (1, []) and "no standby may take over" in refused.stderr
