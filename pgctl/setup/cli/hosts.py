@@ -11,7 +11,7 @@ import click
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import messages
-from pgctl.config import privileges
+from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model import addresses, expectations, membership
 from pgctl.model.expectations import Expected
@@ -106,6 +106,13 @@ def own_address(given: str, here: Host) -> str:
 def own_file(purpose: str) -> str | None:
     """Returns the configuration that an earlier run wrote, if any. Raises ConfigError if the file has another origin."""
     text = host.text_of(LAYOUT.configuration)
+    for path, (unit, _) in load.patroni_units().items() if text is None else ():
+        if unit.runs_agent:
+            raise ConfigError(
+                f"this host is a member that `pgctl setup` has not made: {unit.name} runs the agent with {path}",
+                hint=f"To take it out of its cluster, run `systemctl disable --now {unit.name}`, remove that unit's "
+                "drop-in, and run `pgctl forget` for the member.",
+            )
     if text is not None and not (
         configuration.has_own_etcd(text, LAYOUT) or configuration.section(text, "ctl").get("cacert") == LAYOUT.ca_certificate
     ):
