@@ -30,6 +30,11 @@ sed -i -e '/^etcd3:/,/^postgresql:/{/^postgresql:/!d}' $file
 printf 'sqlite: {path: /var/lib/postgresql/store.db}\n' >>$file
 pgctl-agent --validate-config $file
 
+echo "It keeps the servers that an earlier release has brought along"
+apt-mark auto etcd-server postgresql >/dev/null
+apt-get -s autoremove >removals
+fails grep -E '^Remv (etcd|postgresql)' removals
+
 echo "It starts"
 systemctl enable --now pgctl-agent
 healthy
