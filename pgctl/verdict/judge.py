@@ -183,6 +183,8 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
     of_leader = reading.by_name.get(reading.last_leader)
     if of_leader is not None and not of_leader.probe_failure and pictures.is_unobserved(reading.picture.cluster, of_leader):
         return f"the agent of {of_leader.name} has not probed its server lately"
+    if of_leader is not None and not of_leader.probe_failure and of_leader.primary and of_leader.state == pictures.UNKNOWN:
+        return f"the server of {of_leader.name} has not answered the last query of its agent"
     leader = reading.picture.members.get(reading.last_leader)
     is_shown = leader is not None and leader.source is not Source.NONE
     if is_shown or _is_standby_cluster(reading) or (cluster is not None and cluster.leader is not None):
@@ -259,7 +261,8 @@ def _standby_leader(reading: Reading) -> PeerStatus | None:
 def _member_running_as(reading: Reading, role: Role) -> PeerStatus | None:
     """Returns a member whose server runs in that role. If there are several, the last known leader is preferred."""
     running = (status for status in reading.statuses.values() if status.role == role and status.state == State.RUNNING)
-    return min(running, key=lambda status: status.name != reading.last_leader, default=None)
+    observed = (status for status in running if not pictures.is_unobserved(reading.picture.cluster, status))
+    return min(observed, key=lambda status: status.name != reading.last_leader, default=None)
 
 
 # --- writes -----------------------------------------------------------------------------------------------------------

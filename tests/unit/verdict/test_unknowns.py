@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Status
+from pgctl.model.observations import ProbeTrouble
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
@@ -53,6 +54,9 @@ def at(cluster, name, position):
         (without_dcs(site.cluster("b", "c", leader=None)), "unknown"),
         (reporting(read(healthy()), "a", state="restarting"), "down"),
         (reporting(read(healthy()), "a", state="restarting", **HANGS), "unknown"),
+        (reporting(read(healthy()), "a", **HANGS), "unknown"),
+        (reporting(read(healthy()), "a", state="unknown"), "unknown"),
+        (reporting(read(healthy()), "a", state="unknown", probe=ProbeTrouble("queries", "it answers no query")), "down"),
     ],
 )
 def test_a_cluster_is_not_down_while_a_primary_may_run_unseen(reading, level):
