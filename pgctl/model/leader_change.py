@@ -33,7 +33,7 @@ _STOP_REASONS = {
     "cut.20": "its agent could not reach the DCS to renew the leader lock",
     AT_AGENT_EXIT: "its agent was shutting down",
     "lead.15": "the required watchdog could not be used ({why})",
-    "lead.25 lead.27 follow.16": "it no longer served clients ({why})",
+    "lead.25 lead.27 follow.16 standby_lead.27": "it no longer served clients ({why})",
     "lead.28 job.24": "it had crashed, and a failover was quicker than its recovery",
     "lead.30": "it did not answer, or did not start in time",
     "follow.15 standby_lead.30": "it did not answer",

@@ -268,6 +268,8 @@ class ServerState:
     """Where the last finished checkpoint or restartpoint began, and so where crash recovery would."""
     can_rewind: bool = False
     """use_pg_rewind, the program is there, and wal_log_hints or checksums are on."""
+    lost_data: bool = False
+    """The server still runs, although its data directory is gone, unreadable or replaced. Its phase is HUNG."""
     standby_signal: bool = False
     replace_diverged: bool = True
     """remove_data_directory_on_diverged_timelines is not off."""

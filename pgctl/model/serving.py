@@ -12,12 +12,14 @@ class Cause(StrEnum):
     DISK = "disk"
     POSTMASTER = "postmaster"
     SESSIONS = "sessions"
+    QUERIES = "queries"
 
 
 _SENTENCES = {
     Cause.DISK: "its disk does not complete writes",
     Cause.POSTMASTER: "its postmaster accepts no connections",
     Cause.SESSIONS: "every new session fails",
+    Cause.QUERIES: "it answers no query",
 }
 
 

@@ -17,6 +17,7 @@ _FIXES: dict[str, str] = {
     Cause.DISK: "check the storage of its host with `journalctl -k` and `iostat -x 1`",
     Cause.POSTMASTER: "see with `ps -o pid,stat,wchan,cmd` on its host what the postmaster waits for, such as a pipe",
     Cause.SESSIONS: "fix the file or parameter that the error names. The server's log has the details",
+    Cause.QUERIES: "see with `ps -o pid,stat,wchan,cmd` on its host what its processes wait for, or which one is stopped",
 }
 
 

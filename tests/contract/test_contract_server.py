@@ -439,14 +439,15 @@ def test_a_single_user_server_that_was_killed_is_not_in_the_way(alpha: Member) -
 def test_a_frozen_server_hangs_and_the_look_does_not(alpha: Member) -> None:
     state = alpha.look()
     assert state.postmaster is not None
-    (backend,) = alpha.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat'")[0]
-    for pid in (backend, state.postmaster.pid):
+    os.kill(state.postmaster.pid, signal.SIGSTOP)
+    family = (*postmasters.children(state.postmaster.pid), state.postmaster.pid)  # a child that ends stays as a zombie
+    for pid in family:
         os.kill(pid, signal.SIGSTOP)
     hung = alpha.server.probe(Seconds(0.5))
     again = alpha.server.probe(Seconds(0.5))
     assert (hung.phase, again.phase) == (Phase.HUNG, Phase.HUNG)
     assert "no answer" in hung.problem
-    for pid in (backend, state.postmaster.pid):
+    for pid in family:
         os.kill(pid, signal.SIGCONT)
     assert alpha.look_until(Phase.PRIMARY).phase is Phase.PRIMARY
 
@@ -906,7 +907,7 @@ def test_a_server_that_loses_its_data_while_it_is_queried_is_hung(alpha: Member,
     monkeypatch.setattr(queries, "read_state", without_pg_control)
     state = alpha.look()
     control.with_name("elsewhere").rename(control)
-    assert state.phase is Phase.HUNG and state.postmaster is not None
+    assert state.phase is Phase.HUNG and state.postmaster is not None and state.lost_data
 
 
 def test_a_custom_clone_method(alpha: Member, tmp_path: Path, pg_bindir: Path) -> None:

@@ -1,8 +1,10 @@
 """The probe on a real server: what is broken, what is only busy, and how near wraparound is."""
 
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import psycopg2
@@ -14,7 +16,7 @@ from pgctl.model.serving import ID_LIMIT, Cause, Holder
 from pgctl.model.values.proxy import Proxy
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.serving import LoginProbe
-from pgctl.postgresql.sql import connection, observations, wraparound
+from pgctl.postgresql.sql import connection, observations, queries, wraparound
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, all_connections_taken, member, soon, stop_fast
@@ -91,6 +93,26 @@ def test_the_probe_uses_the_socket_only_while_it_is_admitted_there(alpha: Member
     refused = LoginProbe(avoids_socket=True)
     wait_for(lambda: log_in() == refused, what="a login through TCP instead")
     assert log_in(refused).avoids_socket and hosts == ["TCP"]
+
+
+def test_a_server_that_keeps_only_the_agent_waiting_is_not_hung(alpha: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    def read_state_of_stopped_backend(conn, deadline):
+        os.kill(conn.backend_pid, signal.SIGSTOP)
+        stopped.callback(os.kill, conn.backend_pid, signal.SIGCONT)
+        alpha.sql("CREATE TABLE public.written ()")
+        return read_state(conn, deadline)
+
+    alpha.look()
+    with session(alpha) as holder:
+        holder.cursor().execute("LOCK pg_replication_origin")
+        state = alpha.server.probe(Seconds(1.0))  # less than its statement_timeout
+        assert state.phase is Phase.PRIMARY and state.problem
+
+    read_state = queries.read_state
+    monkeypatch.setattr(queries, "read_state", read_state_of_stopped_backend)
+    with ExitStack() as stopped:
+        state = alpha.server.probe(Seconds(2.0))
+    assert state.phase is Phase.PRIMARY and "no answer" in state.problem
 
 
 def test_the_agent_stays_out_of_pg_stat_statements_and_so_never_waits_for_its_lock(tmp_path: Path, pg_bindir: Path) -> None:

@@ -200,7 +200,7 @@ memories = st.builds(
         rebuilds=st.integers(0, 4),
         retry_at=st.sampled_from((0.0, NOW + 1)).map(Instant),
     ),
-    st.builds(Progress()._replace, hung_since=times(2, 60)),
+    st.builds(Progress()._replace, ending_since=times(2, 60)),
     st.builds(
         Creation()._replace,
         bootstrapping=st.booleans(),

@@ -11,6 +11,7 @@ leader a [leased]                              the key is on this member's lease
 member a  primary  [state running]  timeline 3  lsn 0/50  [streams] [nofailover] [preferred] [clonefrom]
         [noaddress]  [refuses]                  its server refuses its agent's login; the same word on `server`
 server standby  version 15  timeline 3  lsn 0/50  streaming  control "shut down"  rewind  silent 20
+        signal  |  lost-data                    it has a standby.signal; it runs without its data directory
         kept                                    with a copy of the settings beside its data
         upgraded                                the data is the new major version's
         former                                  it is the former version's, which follows the new one
@@ -86,6 +87,7 @@ from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.request import DueRequest, Handover
+from pgctl.ha.failover.serving import Serving
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication.foreign_timeline import Foreign
 from pgctl.ha.replication.progress import Progress
@@ -432,7 +434,8 @@ def server(draft: Draft, words: Words) -> None:
         phase,
         postmaster=Postmaster(99, 1.0),
         control=control,
-        standby_signal=copied,
+        standby_signal=copied or words.flag("signal"),
+        lost_data=words.flag("lost-data"),
         version=major * 10000,
         system_identifier=None if phase is Phase.EMPTY else identifier,
         timeline=timeline,
@@ -457,7 +460,9 @@ def server(draft: Draft, words: Words) -> None:
         pending_restart=(PendingParameter("max_connections", "50", "150"),) if "starved" in words.words else (),
     )
     if hung is not None:
-        draft.memory = draft.memory.put(draft.memory.of(Progress)._replace(hung_since=Instant(NOW - hung)))
+        since = Instant(NOW - hung)
+        progress = draft.memory.of(Progress)._replace(ending_since=since)
+        draft.memory = draft.memory.put(progress, draft.memory.of(Serving)._replace(silent_since=since))
 
 
 def logical(words: Words) -> tuple[str | None, str | None]:

@@ -273,7 +273,7 @@ def stop_stuck(view: ReadView) -> Plan:
     plan = stop_now(view)
     if view.server.phase is Phase.STOPPING:
         return replace(
-            plan, reason=f"it has been stopping for {show_duration(view.since(view.recall(Progress).hung_since))}"
+            plan, reason=f"it has been stopping for {show_duration(view.since(view.recall(Progress).ending_since))}"
         )
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan

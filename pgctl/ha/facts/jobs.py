@@ -3,6 +3,7 @@
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.failover.serving import Serving
 from pgctl.ha.failover import awaited, giving_way
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
@@ -66,8 +67,9 @@ def restart_requested(view: View) -> bool:
 
 @fact("the server serves no clients", "the server serves clients, or may still answer", server_facts.show_phase)
 def serves_nobody(view: View) -> bool:
-    """The server is down, is starting, or has been unresponsive for too long."""
-    return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.unresponsive(view)
+    """The server is down, is starting, is overdue to end, or does not answer. An operator need not wait for the probe."""
+    has_hung = view.since(view.recall(Serving).silent_since) > max(view.settings.retry_timeout, 5.0)
+    return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.overdue_to_end(view) or has_hung
 
 
 @fact("the server last ran as a primary", "the server did not last run as a primary", server_facts.show_control)

@@ -303,14 +303,14 @@ def _candidates(view: ReadView) -> tuple[str, ...]:
 
 
 @fact(
-    "the server does not answer, or starts for too long while another member can take over",
-    "the server answers, or has time left to",
-    lambda view: f"{server_facts.show_unresponsive(view)}, and {server_facts.show_start_failures(view)}",
+    "the server is overdue to end, or starts for too long while another member can take over",
+    "the server is not overdue to end or to come up",
+    lambda view: f"{server_facts.show_ending(view)}, and {server_facts.show_start_failures(view)}",
 )
 def server_stuck(view: ReadView) -> bool:
     starts_too_long = server_facts.starting_too_long(view) and candidate_available(view)
-    unresponsive = server_facts.unresponsive(view) and not serving.disk_stalled(view)
-    return unresponsive or starts_too_long or promotion_overdue(view)
+    does_not_end = server_facts.overdue_to_end(view) and not serving.disk_stalled(view)
+    return does_not_end or starts_too_long or promotion_overdue(view)
 
 
 # --- what the others have --------------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ A question that no rule asks directly is a plain function. Facts about other sub
 """
 
 from pgctl.ha import superseded
-from pgctl.ha.failover import crash_recovery, giving_way
+from pgctl.ha.failover import crash_recovery, giving_way, serving
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
@@ -31,6 +31,8 @@ MAX_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
 REWIND_ATTEMPTS = 3
 """A rewind must fail so many times in a row before a clone takes its place, which costs far more."""
+_MUST_END_FOR = 5.0
+"""Seconds for which a server must have been one that may not run on, because one reading can be wrong."""
 _AFTER_USELESS_CLONES = Backoff(10.0, 6 * 3600.0)
 """The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes."""
 
@@ -75,9 +77,9 @@ def show_start_failures(view: View) -> str:
     return f"it failed to start {failures} of {crash_recovery.MAX_STARTS} times" if failures else "no start has failed"
 
 
-def show_unresponsive(view: View) -> str:
-    since = view.recall(Progress).hung_since
-    return show_phase(view) if since is None else f"it has been unresponsive for {show_duration(view.now - since)} only"
+def show_ending(view: View) -> str:
+    since = view.recall(Progress).ending_since
+    return show_phase(view) if since is None else f"it has had only {show_duration(view.now - since)} for that"
 
 
 def show_divergence(view: View) -> str:
@@ -185,11 +187,15 @@ def nearly_stopped(view: View) -> bool:
     return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
 
 
-@fact("the server has not answered for too long", "the server has not been unresponsive for too long", show_unresponsive)
-def unresponsive(view: View) -> bool:
-    """A stopping server counts too, because after a manual smart shutdown it may wait for an old session forever."""
-    limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
-    return view.since(view.recall(Progress).hung_since) > limit
+@fact(
+    "the server stops for too long, has lost its data directory, or hangs and may be a deposed primary",
+    "the server is not overdue to end",
+    show_ending,
+)
+def overdue_to_end(view: View) -> bool:
+    """After a manual smart shutdown a server may wait for an old session forever. The others may commit in vain."""
+    limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else _MUST_END_FOR
+    return view.since(view.recall(Progress).ending_since) > limit
 
 
 @fact(
@@ -215,12 +221,14 @@ def failed_recently(view: View) -> bool:
 
 
 @fact(
-    "the server is starting, stopping, or about to start again",
+    "the server is starting, stopping, about to start again, or has time left to answer",
     "the server is not on its way up",
     show_phase,
 )
 def start_pending(view: View) -> bool:
-    return view.server.phase in (Phase.STARTING, Phase.STOPPING) or (stopped(view) and failed_recently(view))
+    may_answer_again = view.server.phase is Phase.HUNG and not view.server.lost_data and not serving.time_over(view)
+    starts_again = stopped(view) and failed_recently(view)
+    return view.server.phase in (Phase.STARTING, Phase.STOPPING) or starts_again or may_answer_again
 
 
 @fact("the server does not come up in time, or not for long", "the server has time left to come up", show_start_failures)

@@ -1,7 +1,8 @@
 """Whether the server here serves, that is, whether a new client could connect and commit; and what helps if not. Pure.
 
 Invariant: a server that makes progress has not failed, however slow it is. A disk fails only while no WAL at all is flushed,
-and a postmaster only while it starts no process. Waits for locks and for standbys are never measured.
+a postmaster only while it starts no process, and queries only while the server shows no other sign of work (`Phase.HUNG`).
+Waits for locks and for standbys are never measured. No other rule stops a server only because it is slow or silent.
 
 A failure is reported after a third of `primary_probe_timeout`, and the agent acts after all of it. Standbys are probed too,
 as often, so one that has the same trouble has withdrawn from the election by then. Trouble that only a primary has, as it
@@ -10,8 +11,10 @@ comes with the load, cannot be seen on them: for that the number of failovers is
 
 from typing import NamedTuple
 
+from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import Lsn
+from pgctl.model.server import Phase
 from pgctl.model.serving import Cause, FailedProbe
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
@@ -32,6 +35,8 @@ class Serving(NamedTuple):
     """Since when every reading has found a process that waits for a write of WAL."""
     restarted_at: Instant | None = None
     """When this member last killed its server to start it again."""
+    silent_since: Instant | None = None
+    """Since when every reading has found the server hung."""
 
 
 def observe(view: View) -> Serving:
@@ -39,7 +44,12 @@ def observe(view: View) -> Serving:
     if server.lsn not in (None, last.lsn):
         last = last._replace(lsn=server.lsn, moved_at=view.now)
     waits = server.waits_for_disk and not server.problem  # without a session it is only the last known value
-    return last._replace(waiting_since=view.began(last.waiting_since) if waits else None)
+    job_runs_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
+    is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_runs_server
+    return last._replace(
+        waiting_since=view.began(last.waiting_since) if waits else None,
+        silent_since=view.began(last.silent_since) if is_silent else None,
+    )
 
 
 def failure(view: View) -> FailedProbe | None:
@@ -52,7 +62,12 @@ def failure(view: View) -> FailedProbe | None:
     if disk is not None and view.since(since := max(disk.since, known.moved_at)) >= STALLED:
         return disk._replace(since=since)
     # No login is tried while a write hangs, so the last one says nothing of the present.
-    return probe.login if probe.write is None or view.since(probe.write.since) < STALLED else None
+    login = probe.login if probe.write is None or view.since(probe.write.since) < STALLED else None
+    if known.silent_since is None:
+        return login
+    if login is None:
+        return FailedProbe(Cause.QUERIES, known.silent_since)
+    return login._replace(since=min(login.since, known.silent_since))
 
 
 def reported(view: View) -> FailedProbe | None:
@@ -72,10 +87,14 @@ def time_left(view: View) -> float:
     return view.settings.primary_probe_timeout - view.since(found and max(found.since, restarted or found.since))
 
 
+def time_over(view: View) -> bool:
+    """Returns whether the server has not served for all of `primary_probe_timeout`."""
+    return failure(view) is not None and time_left(view) <= 0
+
+
 def overdue(view: ReadView) -> bool:
-    """Whether this member has to act. It does not in a pause, nor for a standby cluster, which has no commits."""
-    in_charge = view.cluster.leader is not None and not view.settings.pause and view.settings.standby_cluster is None
-    return in_charge and failure(view) is not None and time_left(view) <= 0
+    """Whether this member has to act. It does not in a pause."""
+    return view.cluster.leader is not None and not view.settings.pause and time_over(view)
 
 
 def disk_stalled(view: View) -> bool:
@@ -92,7 +111,7 @@ def restarted(view: View) -> bool:
 def why_no_restart(view: View) -> str | None:
     """Why a restart cannot help. It would only end the sessions that still work."""
     found = failure(view)
-    if found is None or found.cause is Cause.POSTMASTER:
+    if found is None or found.cause in (Cause.POSTMASTER, Cause.QUERIES):
         return None
     if found.cause is Cause.DISK:
         return "the server would hang on the same disk"

@@ -10,7 +10,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
-    rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
+    rule("follow.15", "the server is overdue to end: stop it", [server.overdue_to_end], lead.stop_now),
     # Before the rows that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),

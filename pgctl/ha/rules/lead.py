@@ -18,7 +18,7 @@ LEAD = (
     ),
     rule(
         "lead.30",
-        "the server does not answer, or does not come up in time while another member can take over: stop it",
+        "the server is overdue to end, or does not come up in time while another member can take over: stop it",
         [leadership.server_stuck],
         lead.stop_stuck,
     ),

@@ -7,7 +7,7 @@ hangs in the kernel may stay, but it never runs again, and acknowledges nothing.
 from dataclasses import replace
 
 from pgctl.ha.actions import lead
-from pgctl.ha.facts import jobs, leadership, server
+from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.failover import serving
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.serving import Serving
@@ -92,6 +92,7 @@ GUARDS = (
         [
             probe_overdue,
             server.holds_lock,
+            ~cluster.standby_cluster,
             ~restart_goes_first,
             kill_is_final,
             leadership.candidate_available,
@@ -100,7 +101,7 @@ GUARDS = (
         kill_and_give_way,
     ),
     rule(
-        "lead.27 follow.16",
+        "lead.27 follow.16 standby_lead.27",
         "the server does not serve, and a restart can help: kill it",
         [probe_overdue, restart_can_help, ~jobs.busy],
         kill_to_restart,

@@ -15,7 +15,7 @@ STANDBY_LEAD = (
         [server.primary],
         standby_cluster.stop_primary,
     ),
-    rule("standby_lead.30", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
+    rule("standby_lead.30", "the server is overdue to end: stop it", [server.overdue_to_end], lead.stop_now),
     rule(
         "standby_lead.35",
         "the last attempt just failed: wait",

@@ -79,7 +79,7 @@ class Probe:
         if not found.running and (postmaster := self.without_data(instance)):
             fate = "was replaced" if found.phase is Phase.DOWN else "is gone or cannot be read"
             problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" {fate}'
-            return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem)
+            return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem, lost_data=True)
         return found
 
     def _read(self, deadline: Instant) -> ServerState:
@@ -193,6 +193,7 @@ class Probe:
         An open session is kept after any error, as the server may not allow another one.
         """
         failure = ServerError("no query was tried")
+        attempt_began = self._instance.clock.wall()
         for _ in range(2):
             try:
                 conn = self.connection(self._instance, deadline)
@@ -213,7 +214,8 @@ class Probe:
         again = phase_from_files(self._instance)
         if again in _NOT_UP:
             return self._not_up(again, postmaster)
-        phase = without_session.phase_by_answer(self._instance, failure, again, deadline)
+        attempt = without_session.Attempt(failure, attempt_began, self._backend)
+        phase = without_session.phase_by_answer(self._instance, attempt, again, deadline)
         if phase is not again:
             return self._from_files(phase, postmaster, failure.with_hint)
         return self._unanswered(again, postmaster, failure.with_hint)

@@ -103,11 +103,13 @@ def _session(instance: Instance, deadline: Instant, database: str = "") -> Login
     return LoginProbe()
 
 
-def only_busy(instance: Instance) -> bool:
-    """Whether a server that gave no answer in time keeps new sessions waiting for a lock, or for a processor."""
+def only_busy(instance: Instance, backend: int | None) -> bool:
+    """Whether a server that gave no answer in time keeps that process or new sessions waiting for a lock or a processor."""
     postmaster = postmasters.find(instance)
     if postmaster is None:
         return False
+    if backend is not None and postmasters.title(backend).endswith(" waiting"):
+        return True
     young = postmasters.started_since(postmaster, instance.after(-_YOUNG))
     return any(map(postmasters.is_runnable, young)) or _logins_wait_for_lock(postmaster)
 

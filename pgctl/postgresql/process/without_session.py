@@ -8,6 +8,7 @@ so, or every session fails on damaged files.
 import re
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
@@ -31,10 +32,25 @@ _ASK_WITHIN = 2.0
 _STREAMING = re.compile(r"(walreceiver|walsender) .*streaming ([0-9A-F]+/[0-9A-F]+)")
 
 
-def phase_by_answer(instance: Instance, error: ServerError, up: Phase, deadline: Instant) -> Phase:
-    """`up`, STARTING or HUNG, by the error that ended a session or a query."""
+class Attempt(NamedTuple):
+    """An attempt to read the server's state has failed with this error."""
+
+    error: ServerError
+    began: float
+    """This is in seconds since 1970."""
+    backend: int | None
+    """This process serves the agent's session, or has served the last one."""
+
+
+def phase_by_answer(instance: Instance, attempt: Attempt, up: Phase, deadline: Instant) -> Phase:
+    """`up`, STARTING or HUNG, by the error that ended a session or a query.
+
+    A primary that has written WAL meanwhile still works for its clients, whatever keeps the agent waiting.
+    """
+    error = attempt.error
     if isinstance(error, NoAnswer):
-        return up if serving.only_busy(instance) else Phase.HUNG
+        has_written = up is Phase.PRIMARY and (segments.last_write(instance) or 0) > attempt.began
+        return up if has_written or serving.only_busy(instance, attempt.backend) else Phase.HUNG
     if isinstance(error, QueryFailed):
         return up
     if isinstance(error, SessionRefused):

@@ -44,7 +44,7 @@ def size(instance: Instance) -> int:
 
 
 def last_write(instance: Instance) -> float | None:
-    """When a stopped server last wrote to a segment, in seconds since 1970; None if unknown.
+    """When the server last wrote to a segment, in seconds since 1970; None if unknown.
 
     Also None if it wrote none after pg_control: a start and a checkpoint write both, and are no sign of a commit.
     """
