@@ -3,6 +3,9 @@
 The loop keeps running and does the switchover; this module only says when the agent may end. It may end at once if no other
 member could take over or the cluster is paused, and always after `LONGEST` without progress. `shutdown` then does the rest.
 
+A candidate whose host has just booted may take over only when this agent answers that it is no longer the leader
+(`ha.failover.failsafe`). So the agent keeps answering until the leader lock is taken.
+
 The request serves only the agent that made it. If that one is killed first, the next agent of the member withdraws it, or
 the server that has just started again would stop a second time.
 """
@@ -13,7 +16,10 @@ from contextlib import suppress
 
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.ha.facts import leadership
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.view import was_read, with_reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
@@ -26,7 +32,11 @@ log = logging.getLogger(__name__)
 LONGEST = 20.0
 """Seconds without progress. Giving up during a checkpoint would gain nothing, as the shutdown waits for the same one."""
 REQUESTED_BY = BY_AGENT_EXIT
-_WITHDRAW_WITHIN = Seconds(3.0)
+_DCS_WITHIN = Seconds(3.0)
+_TAKEN_WITHIN = 5.0
+"""Seconds for another member to acquire the leader lock that this one has released."""
+_LOOK = Seconds(0.5)
+"""The longest time between two reads of the DCS, in case the watch misses the leader key."""
 
 
 def withdraw(services: Services, cluster: Cluster) -> None:
@@ -35,7 +45,27 @@ def withdraw(services: Services, cluster: Cluster) -> None:
     if request is not None and (request.leader, request.by) == (services.name, REQUESTED_BY):
         log.info("withdrawing the switchover that the previous agent requested as it ended")
         with suppress(PgctlError):
-            services.store.write_failover_request(None, expect=cluster.revision("failover"), budget=_WITHDRAW_WITHIN)
+            services.store.write_failover_request(None, expect=cluster.revision("failover"), budget=_DCS_WITHIN)
+
+
+def wait_for_next_leader(services: Services) -> None:
+    """Publishes that the leader lock is released, and returns once it is taken, or after long enough.
+
+    No cycle runs meanwhile, because it would start the server as a standby. Raises no PgctlError.
+    """
+    published = services.published_state.read()
+    has_handed_over = published.decision is not None and published.decision.memory.of(Handover).target is not None
+    if not has_handed_over or published.lease.held:
+        return
+    until = services.clock.now() + _TAKEN_WITHIN
+    with suppress(PgctlError):
+        while services.clock.now() < until:
+            services.wakeup.clear()
+            cluster = services.store.read(budget=_DCS_WITHIN)
+            if cluster.leader_name not in (None, services.name):
+                return
+            services.published_state.set_view(with_reading(published.view, cluster))
+            services.wakeup.wait(_LOOK)
 
 
 class ExitSwitchover:
@@ -57,6 +87,9 @@ class ExitSwitchover:
         running = jobs.running
         if running is not None and isinstance(running.job, Stop) and running.job.handover:
             self._until = max(self._until, Instant(jobs.progressed_at + LONGEST))
+        view = self._services.published_state.last_view
+        if was_read(view) and leadership.candidate_catching_up(view):  # that wait has a limit of its own
+            self._until = max(self._until, Instant(view.now + LONGEST))
         return self._is_answered or now >= self._until
 
     def _request(self, now: Instant) -> Instant:

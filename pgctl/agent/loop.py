@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.agent import cycle_log, leadership
+from pgctl.agent import cycle_log, exit_switchover, leadership
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import FENCE, Driver
 from pgctl.agent.exit_switchover import ExitSwitchover
@@ -99,6 +99,7 @@ class Loop:
             self._wait()
             if not self._may_end():
                 self.turn()
+        exit_switchover.wait_for_next_leader(self._services)
         return self._driver.quit_reason
 
     def _may_end(self) -> bool:

@@ -7,9 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_assessment, hazards, membership, replay, states, sync_eligibility
+from pgctl.model import data_assessment, hazards, membership, replay, states, sync_candidate, sync_eligibility
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.data_assessment import Assessment, DataState
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, MemberName, State
 from pgctl.model.peer_status import PeerStatus
@@ -199,6 +200,18 @@ def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: Fa
         leader = None
     # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
     return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
+
+
+def after_waiting(election: Election) -> Election:
+    """Returns the election as it will be if the leader waits for its candidate, and serves meanwhile.
+
+    A promise of failsafe mode is awaited only by an agent that ends. Any other request can simply be repeated.
+    """
+    request = election.request
+    return election._replace(
+        made_synchronous=sync_candidate.expected(election.cluster, request),
+        promises_over=election.promises_over or (request is not None and request.by == BY_AGENT_EXIT),
+    )
 
 
 def led_by(cluster: Cluster, name: str) -> Cluster:

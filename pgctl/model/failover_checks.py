@@ -122,7 +122,7 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
     elif final and case.request.switchover:
         statuses = _as_the_leader_hears(case.cluster, statuses)
     held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
-    held = held._replace(made_synchronous=not case.patroni_leads and sync_candidate.pending(case.cluster, case.request))
+    held = held if case.patroni_leads else election.after_waiting(held)
     if not final and held.cluster.leader is None:
         held = held._replace(promises_over=True)  # the request stays open until then
     elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):

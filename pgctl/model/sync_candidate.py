@@ -7,6 +7,7 @@ goes, for whatever reason, the choice is the usual one again.
 
 from pgctl.model import sync_eligibility
 from pgctl.model.cluster import Cluster
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 
@@ -23,3 +24,14 @@ def pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
     """Returns whether the candidate is not synchronous yet, and can be made so."""
     member = named(cluster, request)
     return member is not None and not cluster.sync.lists(member.name) and sync_eligibility.obstacle(cluster, member) is None
+
+
+def expected(cluster: Cluster, request: FailoverRequest | None) -> bool:
+    """Returns whether the leader waits for a standby to become synchronous, before it refuses the request.
+
+    An agent that ends names no candidate, and its server stops in any case. So it waits for any standby that can become so.
+    """
+    if request is None or request.by != BY_AGENT_EXIT or not cluster.synchronous:
+        return pending(cluster, request)
+    unlisted = (member for member in cluster.members if not cluster.sync.lists(member.name))
+    return any(sync_eligibility.obstacle(cluster, member) is None for member in unlisted)

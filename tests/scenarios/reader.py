@@ -34,6 +34,7 @@ walsender b  lsn 0/50|unreported  [sync|quorum|potential]  [from 10.0.0.7]  [sta
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
 lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
 request  leader a  candidate b  at +60  fault  [seen 3] [allow-slot-loss]     a switchover or failover
+request  leader a  exit                        by the leader's agent, which ends
 request  candidate b  back                     the cluster goes back to the moment of its data
 job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
 job beside taken                               it ran beside the server, and has taken that over
@@ -104,6 +105,7 @@ from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, Re
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine, TimelineClaim
@@ -632,7 +634,7 @@ def request(draft: Draft, words: Words) -> None:
         draft.memory = draft.memory.put(DueRequest(Revision(9), Instant(NOW - seen)))
     back = MOMENT.isoformat() if words.flag("back") else ""
     wanted = FailoverRequest(words.value("leader") or None, words.value("candidate") or None, when, fault, restored_to=back)
-    wanted = wanted._replace(allow_slot_loss=words.flag("allow-slot-loss"))
+    wanted = wanted._replace(allow_slot_loss=words.flag("allow-slot-loss"), by=BY_AGENT_EXIT if words.flag("exit") else "")
     draft.cluster = draft.cluster._replace(
         failover_request=wanted, revisions={**draft.cluster.revisions, "failover": Revision(9)}
     )

@@ -84,7 +84,7 @@ def report_promise(view: ReadView) -> Plan:
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     left = failsafe.promise_left(view)
     reason = f"{leader or 'before this start'}, for {show_duration(left)} more" if left else f"{', '.join(held)} says so"
-    is_next = failsafe_handover.offer(view) is not None
+    is_next = failsafe_handover.offer(view) is not None or failsafe.release_expected(view)
     return replace(reconcile.following(view), reason=reason, wake_in=_DURING_HANDOVER if is_next else lead_actions.SOON)
 
 

@@ -3,8 +3,8 @@
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover.serving import Serving
 from pgctl.ha.failover import awaited, giving_way
+from pgctl.ha.failover.serving import Serving
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact

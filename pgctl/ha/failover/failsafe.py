@@ -24,7 +24,7 @@ cannot be reached, the same promise is asked of every party that could take the 
   boot, when the file proves nothing, the member does not acquire the leader lock for a ttl. It need not wait when the last
   holder of the key that this agent has seen answers that it is no longer the leader (`gave_up`): what was promised to others
   had ended before that one could take the key, its own term is over, and every later leader has asked this agent since it
-  started.
+  started. A leader that hands over gives that answer even if its agent is ending (`agent.exit_switchover`).
 * What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and that
   is the new deadline. One refusal, one unreachable member, one reply that comes too late: the deadline stays. Replies that
   are lost cost a member up to a ttl of waiting, and nothing else.
@@ -63,6 +63,8 @@ from pgctl.primitives.units import Instant
 
 DUE = 2 / 3
 """Of the ttl: with less than this left of the lease the members are asked."""
+_ANSWERS_WITHIN = 2.0
+"""Seconds within which a leader that has released the leader lock says so."""
 
 
 class Topology(NamedTuple):
@@ -208,6 +210,12 @@ def promise_left(view: View) -> float:
     if promise is None or (promise.ping is None and gave_up(view)):
         return 0.0
     return max(0.0, promise.end(view.settings) - view.now)
+
+
+def release_expected(view: View) -> bool:
+    """Returns whether this member waits out a boot, and the last leader may answer in a moment that it has given up."""
+    has_booted = view.promise is not None and view.promise.ping is None
+    return has_booted and vacancy.duration(view) < _ANSWERS_WITHIN
 
 
 def gave_up(view: View) -> bool:

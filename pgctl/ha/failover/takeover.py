@@ -25,6 +25,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import election, failover_outcome, sites, sync_candidate
 from pgctl.model.election import Assume, Election
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase, WalEnd
@@ -85,12 +86,22 @@ def catching_up(view: ReadView, request: FailoverRequest) -> bool:
     only the lock changes hands, and there is no wait.
     """
     since = view.recall(DueRequest).since
-    limit = SYNCHRONOUS_WITHIN if _being_made_synchronous(view, request) else election.CATCH_UP_WITHIN
-    if since is None or view.now - since > limit or view.server.phase is not Phase.PRIMARY:
+    soon = election.after_waiting(_election(view, request))
+    if since is None or view.now - since > _patience(view, request, soon) or view.server.phase is not Phase.PRIMARY:
         return False
-    held = _election(view, request)
-    soon = held._replace(made_synchronous=sync_candidate.pending(held.cluster, request))
     return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
+
+
+def _patience(view: ReadView, request: FailoverRequest, soon: Election) -> float:
+    """Returns the seconds for which the leader waits for a candidate.
+
+    A promise ends within a ttl, and so does the key of a lost member that keeps another from becoming synchronous.
+    """
+    if _being_made_synchronous(view, request):
+        return SYNCHRONOUS_WITHIN
+    if request.by == BY_AGENT_EXIT and election.eligible(soon, view.peers or ()):
+        return min(view.settings.ttl + election.CATCH_UP_WITHIN, SYNCHRONOUS_WITHIN)
+    return election.CATCH_UP_WITHIN
 
 
 def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
