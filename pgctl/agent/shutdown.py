@@ -23,6 +23,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.ha.reporting import callbacks, member_key, own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.sync import release as sync_release
+from pgctl.ha.types.effects import WriteConf
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
 from pgctl.model.events import AT_AGENT_EXIT
@@ -63,6 +64,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     if driver.settings.pause:
         log.info("paused: the server and the leader key are left as they are")
         leadership.disarm(services)
+        _give_upstream_back(services, driver)
         return
     show_progress()
     interrupted = services.jobs.running is not None
@@ -82,6 +84,15 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
         _publish(services, driver, stopped, last_job, interrupted=interrupted)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
+
+
+def _give_upstream_back(services: Services, driver: Driver) -> None:
+    """Lets a standby connect that waits for its upstream to be compared (`reset_guard`), because no agent will do that."""
+    decision = services.published_state.read().decision
+    conf = decision.memory.conf if decision is not None else None
+    if conf is not None and conf.withheld is not None:
+        driver.begin()
+        driver.perform(WriteConf(replace(conf, upstream=conf.withheld, withheld=None)))
 
 
 def request_sync_release(services: Services, driver: Driver, pause: Callable[[], object]) -> None:

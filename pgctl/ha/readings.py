@@ -8,7 +8,7 @@ from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, crash_recovery, failsafe, giving_way, preferred, serving, switchover, vote
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, own_data, remote_primary
+from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
@@ -92,14 +92,17 @@ def _not_in_sync(view: ReadView) -> frozenset[str]:
 
 
 def upstream_history(view: View) -> ReadUpstreamHistory | None:
-    """The leader's timeline history, if this server's may differ: after a stop, while a standby does not stream, and before
-    data that may be unique are replaced.
+    """The leader's timeline history, if this server's may differ: before a start, while a standby does not stream, and
+    before data that may be unique are replaced.
     """
     if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
     where = situation(view)
     if view.leads:
         return _remote_history(view, where)
+    if where is Situation.RESTING and view.cluster.leader is None:
+        former = reset_guard.upstream_without_lock(view)
+        return None if former is None else ReadUpstreamHistory(former, view.server.replay_lsn)
     upstream = upstreams.leader_upstream(view)
     leader = view.cluster.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
@@ -108,14 +111,10 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     replaced = may_be_reinitialized and job_facts.reinit_requested(view)
     restarted = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
     recovers = where is Situation.FOLLOW and _recovers_as_standby(view)
-    end = view.server.wal_end
-    elsewhere = divergence.was_primary(view.server.control) or (end is not None and end.timeline != leader.timeline)
-    stopped = where is Situation.DOWN and (elsewhere or view.recall(Retries).start_failures)
-    if replaced or restarted or recovers or stopped:
+    if replaced or restarted or recovers or where is Situation.DOWN:
         return ReadUpstreamHistory(upstream)
-    no_stream = (
-        where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not _replays_stream(view, leader.timeline)
-    )
+    is_standby = where in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
+    no_stream = is_standby and not _replays_stream(view, leader.timeline)
     return ReadUpstreamHistory(upstream, view.server.replay_lsn) if no_stream else None
 
 

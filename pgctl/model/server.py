@@ -270,6 +270,8 @@ class ServerState:
     """use_pg_rewind, the program is there, and wal_log_hints or checksums are on."""
     lost_data: bool = False
     """The server still runs, although its data directory is gone, unreadable or replaced. Its phase is HUNG."""
+    held_back: bool = False
+    """See `ServerConfig.held_back`."""
     standby_signal: bool = False
     replace_diverged: bool = True
     """remove_data_directory_on_diverged_timelines is not off."""

@@ -67,6 +67,10 @@ class ServerConfig:
 
     standby: bool = True
     upstream: Upstream | None = None
+    withheld: Upstream | None = None
+    """The standby gets this upstream once its agent has compared the two servers. Nothing is written for it."""
+    held_back: bool = False
+    """The data is marked as one that must get no WAL, because pg_resetwal was run on its upstream."""
     sync_names: str | None = None
     hot_standby_feedback: bool = False
     sync_slots: bool = False

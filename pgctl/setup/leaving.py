@@ -47,6 +47,7 @@ _OF_THE_AGENT = (
     "pgctl.promotion.json",
     "pgctl.names.json",
     "pgctl.resetwal.json",
+    "pgctl.held-back",
     "pgctl.parameters.json",
 )
 

@@ -103,6 +103,30 @@ def test_an_archive_does_not_hide_a_reset(pair, tmp_path):
     assert parting(beta, alpha) is Parting.WAL_RESET
 
 
+@pytest.mark.parametrize("has_run", [False, True], ids=["never started", "started since"])
+def test_reset_data_cannot_follow_the_standby_that_took_over(pair, has_run):
+    """The new WAL begins in the segment in which the standby is promoted, and so before the switch point."""
+    alpha, beta = pair
+    alpha.sql("CHECKPOINT")
+    alpha.sql("SELECT pg_switch_wal()")
+    alpha.sql("INSERT INTO public.t SELECT generate_series(1, 1000)")
+    assert beta.caught_up(alpha)
+    alpha.server.stop(StopMode.IMMEDIATE, deadline=soon())
+    beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
+    for path in wal_files(alpha):
+        path.unlink()
+    subprocess.run([f"{alpha.section.bin_dir}/pg_resetwal", "-f", alpha.section.data_dir], check=True)
+    (first,) = wal_files(alpha)
+    same_segment = Path(beta.section.data_dir, "pg_wal", first.name)
+    if has_run:
+        alpha.server.start(alpha.primary_conf(), deadline=soon())
+        stop_fast(alpha)
+        same_segment.rename(same_segment.with_suffix(".partial"))  # as a server does that archives
+    else:
+        same_segment.unlink()  # as it is recycled later
+    assert parting(alpha, beta) is Parting.UNSEEN
+
+
 def test_the_reset_of_an_upgrade_has_lost_nothing(pair):
     alpha, beta = pair
     stop_fast(alpha)

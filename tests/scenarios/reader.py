@@ -215,6 +215,7 @@ class Draft:
     missing_wal: str = ""
     activity: str | None = None
     lease: Lease = Lease()
+    upstream_unanswered: bool = False
     promise: Promise | None = None
     round: effects.FailsafeAnswers | None = None
     job: JobState | None = None
@@ -258,7 +259,7 @@ def read(lines: list[str]) -> View:
         view,
         memory=draft.memory,
         upstream_history=draft.upstream_history,
-        upstream_history_read=draft.upstream_history is not None,
+        upstream_history_read=draft.upstream_history is not None or draft.upstream_unanswered,
         missing_wal=draft.missing_wal,
         activity=draft.activity,
         lease=draft.lease,

@@ -96,6 +96,7 @@ def conf_words(conf: ServerConfig) -> list[str]:
     """Whom it follows, who must confirm its commits, and what logical slots ask of it."""
     return [
         *([f"following {conf.upstream.name}"] if conf.upstream else []),
+        *(["held back"] if conf.held_back else []),
         *([f"names {conf.sync_names or 'none'}"] if conf.sync_names is not None else []),
         *(["feedback"] if conf.hot_standby_feedback else []),
         *(["sync-slots"] if conf.sync_slots else []),

@@ -49,8 +49,8 @@ def rebuild_job(view: ReadView) -> Rebuild:
     """Returns the job that would replace the data now."""
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
-    conf = upstreams.standby_conf(view)
-    after_reset = divergence.upstream_was_reset(view)
+    conf = upstreams.conf_for_clone(view)
+    after_reset = divergence.held_back(view)
     if after_reset or (view.missing_wal and not request):  # a backup may end at the same gap; this method brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
     is_from_backup = request is not None and bool(view.server.restored_to)  # the same restore would bring it back
@@ -107,16 +107,18 @@ def wait_for_operator(view: ReadView) -> Plan:
     if divergence.upstream_was_reset(view):
         said = _choice_after_reset(view)
     reported = replace(view, memory=view.memory._replace(needs_operator=said))
-    plan = reconcile.following(reported) if view.missing_wal else reconcile.quiet(reported)
+    needs_conf = view.missing_wal or divergence.upstream_was_reset(view)
+    plan = reconcile.following(reported) if needs_conf else reconcile.quiet(reported)
     return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
 
 
 def _choice_after_reset(view: ReadView) -> str:
     scope = view.cluster.scope
     leader = view.cluster.leader_name
+    resume = f"Run `pgctl resume {scope}` first. " if view.settings.pause else ""
     choice = (
-        f"To continue with the data of {view.me}, without what {leader} has written since the reset, stop the agent of "
-        f"{leader}, run `pgctl failover {scope} --candidate {view.me}`, and start that agent again. To continue with "
+        f"{resume}To continue with the data of {view.me}, without what {leader} has written since the reset, stop the agent "
+        f"of {leader}, run `pgctl failover {scope} --candidate {view.me}`, and start that agent again. To continue with "
         f"those of {leader}, run `pgctl reinit {scope} {view.me}`, which sets the data of {view.me} aside."
     )
     return Failure(f"it keeps its data, because {divergence.AFTER_RESET}", hint=choice).line

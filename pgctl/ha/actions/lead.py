@@ -13,7 +13,7 @@ from pgctl.ha.failover import awaited, candidates, catch_up, failsafe, giving_wa
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence, own_data, remote_primary
+from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
@@ -219,7 +219,7 @@ def restart(view: View) -> Plan:
 def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     """Starts the server again, as a primary or as a standby; `at_once` if it serves no clients."""
     request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
-    conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
+    conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
     timeout = request.timeout or view.settings.primary_start_timeout or 300
     stop = view.settings.stop_timeout if primary else timeout
     firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
@@ -11,7 +12,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, switchover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence
+from pgctl.ha.replication import divergence, reset_guard
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan
@@ -26,9 +27,16 @@ def leave(view: ReadView) -> Plan:
         return reconcile.leading(view)
     if server_facts.holds_lock(view) and cluster_facts.has_leader_role(view):
         return standby_cluster_actions.keep(view)
-    if server_facts.standby(view):
-        return reconcile.following(view)
-    return Plan((*reconcile.fence(view, armed=False), *reconcile.publish(view)))
+    if not server_facts.standby(view):
+        return Plan((*reconcile.fence(view, armed=False), *reconcile.publish(view)))
+    if divergence.upstream_was_reset(view) and view.another_leads:
+        return data_actions.wait_for_operator(view)
+    plan = reconcile.following(view)
+    withheld = reset_guard.standby_conf(view).withheld
+    if withheld is None:
+        return plan
+    reason = f"it connects to {withheld.name} once that server has answered"
+    return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=reason)
 
 
 def leave_soon(view: ReadView) -> Plan:

@@ -11,7 +11,7 @@ from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.failover import failsafe, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, reset_guard
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
@@ -256,7 +256,7 @@ def following(view: ReadView) -> Plan:
         effects += detach(view)
     elif led or memory.conf is not None:
         # Without a leader a new agent knows no upstream, so the server keeps the one that it has.
-        effects += conf(view, upstreams.standby_conf(view))
+        effects += conf(view, reset_guard.standby_conf(view))
     if led:
         # Nothing may delay a race; missing slots are created after it.
         effects += replication_slots(view, leading=False)

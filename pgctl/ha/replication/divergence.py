@@ -75,6 +75,11 @@ def upstream_was_reset(view: View) -> bool:
     return view.upstream_history is not None and view.upstream_history.parted is Parting.WAL_RESET
 
 
+def held_back(view: View) -> bool:
+    """Returns whether the data here must get no WAL. That lasts until an upstream answers that was not reset."""
+    return view.server.held_back if view.upstream_history is None else upstream_was_reset(view)
+
+
 def holds_own_wal(view: View) -> bool:
     """Whether the data may hold WAL that the leader's history lacks; asked before they are replaced. Half rewound data are
     useless.

@@ -7,7 +7,7 @@ leader follows the remote primary, and the others cascade from it.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.replication import remote_primary
+from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
@@ -33,7 +33,9 @@ def observe(view: View) -> KeptUpstream:
     written = view.memory.conf
     if view.ended is not None:
         written = getattr(view.ended.job, "conf", written)
-    return view.recall(KeptUpstream) if written is None else KeptUpstream(written.upstream if written.standby else None)
+    if written is None:
+        return view.recall(KeptUpstream)
+    return KeptUpstream((written.upstream or written.withheld) if written.standby else None)
 
 
 def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | None:
@@ -107,7 +109,13 @@ def leader_upstream(view: ReadView) -> Upstream | None:
 
 
 def standby_conf(view: View) -> ServerConfig:
-    """The desired configuration of a standby in this view."""
+    """The desired configuration of a standby in this view. One that is held back gets no WAL from an archive either."""
+    conf = conf_for_clone(view)
+    return replace(conf, upstream=None, restore_command="", held_back=True) if divergence.held_back(view) else conf
+
+
+def conf_for_clone(view: View) -> ServerConfig:
+    """Returns the configuration of a standby whose data is yet to be cloned."""
     upstream = None if view.host.tags.nostream else _upstream(view)
     known = known_timelines(view)
     conf = _conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))

@@ -44,6 +44,12 @@ DOWN = (
         data.rebuild,
     ),
     rule(
+        "down.62",
+        "pg_resetwal was run on the leader's data: start the server for reading, and let it get no WAL",
+        [server.leader_was_reset, ~backup.restored],
+        lead.start_standby,
+    ),
+    rule(
         "down.65",
         "the data has diverged from the leader's: an operator must reinitialize this member",
         [cluster.diverged_from_leader],

@@ -14,7 +14,7 @@ from pgctl.postgresql.config import dcs_copies, edits, own_file, parameters, pat
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import cluster_timelines, reserved_timelines
+from pgctl.postgresql.wal import cluster_timelines, reserved_timelines, resets
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -42,6 +42,7 @@ def write(
         _lines(instance, conf, "ident"),
         _main(instance, settings(instance, conf, recovery), own),
     ]
+    resets.mark(instance, held_back=conf.held_back)
     if conf.settings is not None:
         settings_copy.write(instance.data_dir, conf.settings)
     if conf.last_promotion is not None:

@@ -64,6 +64,8 @@ class Probe:
         self._exit_watch: postmasters.ExitWatch | None = None
         self._backend: int | None = None
         """The process of the session that is kept."""
+        self._receiver: int | None = None
+        """The WAL receiver, if the last reading has found it streaming."""
         self._last: ServerState | None = None
         self._epoch: object = None
         """The `queries.epoch` of the last whole answer."""
@@ -75,6 +77,7 @@ class Probe:
     def state(self, instance: Instance, budget: Seconds) -> ServerState:
         """See `Server.probe`. A server that outlives its data is hung, whenever during the reading they went."""
         self._instance = instance
+        self._receiver = None
         found = self._read(instance.after(budget))
         if not found.running and (postmaster := self.without_data(instance)):
             fate = "was replaced" if found.phase is Phase.DOWN else "is gone or cannot be read"
@@ -246,8 +249,9 @@ class Probe:
     def _state(self, postmaster: Postmaster, row: Mapping[str, Any]) -> ServerState:
         recovering: bool = row["recovery"]
         settings: Mapping[str, str | None] = row["settings"]
-        receiver, streamed, heard = (recovering and row["receiver"]) or (None, None, None)
+        receiver, streamed, heard, receiver_pid = (recovering and row["receiver"]) or (None, None, None, None)
         streaming = receiver == "streaming"
+        self._receiver = receiver_pid if streaming else None
         reached = queries.positions(row)
         if recovering:
             timeline = (streaming and streamed) or self._standby_timeline(row, reached.replay_lsn)
@@ -300,12 +304,13 @@ class Probe:
             self._conn = None
 
     def postmaster_fd(self) -> int | None:
-        """See `Server.postmaster_fd`."""
+        """See `Server.postmaster_fd`. The end of a stream stays readable until a reading has seen it."""
         watch = self._exit_watch
-        if watch is None or watch.has_fired() or watch.watched != (self._seen, self._backend):
+        watched = self._seen, self._receiver or self._backend
+        if watch is None or watch.watched != watched or (watch.has_fired() and self._receiver is None):
             self._close_exit_watch()
             with suppress(OSError):  # without a free descriptor, the next cycle notices the exit
-                self._exit_watch = postmasters.ExitWatch(self._seen, self._backend)
+                self._exit_watch = postmasters.ExitWatch(*watched)
         return self._exit_watch.fileno() if self._exit_watch else None
 
     def _close_exit_watch(self) -> None:

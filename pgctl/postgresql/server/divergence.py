@@ -1,15 +1,15 @@
 """Compares the local WAL with another server's: whether it has diverged, and what only this server has."""
 
-from contextlib import suppress
-
 from pgctl.model import timeline as timelines
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
+from pgctl.model.server import ControlData
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding
+from pgctl.postgresql.sql.connection import NoAnswer
 from pgctl.postgresql.wal import resets, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.errors import ServerError
@@ -22,10 +22,22 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
     if rewinding.cut_short(instance.data_dir):
         return found._replace(parted=rewind_undo.parting(instance.data_dir, found))
     control = controldata.read(instance)
-    with suppress(ServerError):  # the rewind role may be refused; `missing_wal.find` then reports nothing either
+    by_reset = _parting_by_reset(instance, upstream, control, deadline)
+    return found._replace(parted=by_reset or same_log.parting(instance, upstream, found, control, replayed, deadline))
+
+
+def _parting_by_reset(
+    instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant
+) -> Parting | None:
+    """Returns how pg_resetwal has parted the two servers, if it has. Raises NoAnswer, because a standby connects on None."""
+    try:
         if resets.separates(instance, upstream, control, deadline):
-            return found._replace(parted=Parting.WAL_RESET)
-    return found._replace(parted=same_log.parting(instance, upstream, found, control, replayed, deadline))
+            return Parting.WAL_RESET
+        return Parting.UNSEEN if resets.only_here(instance, upstream, control, deadline) else None
+    except NoAnswer:
+        raise
+    except ServerError:  # the rewind role may be refused; `missing_wal.find` then reports nothing either
+        return None
 
 
 def own_wal(instance: Instance, source: Upstream, deadline: Instant) -> LostWal | None:

@@ -147,7 +147,8 @@ class Server:
     def postmaster_fd(self) -> int | None:
         """A descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
 
-        Reads no file, as the disk may hang. It is closed here, not by the caller. Source: pidfd_open(2).
+        So it does when a standby's stream ends. Reads no file, as the disk may hang. It is closed here, not by the caller.
+        Source: pidfd_open(2).
         """
         return self._state.probe.postmaster_fd()
 

@@ -76,6 +76,7 @@ class StateReader:
             start_error=own.start_error if found.running else "",
             overrides=own.overrides,
             standby_signal=usable and (data_dir / "standby.signal").exists(),
+            held_back=usable and (data_dir / resets.HELD_BACK).exists(),
             unfinished=usable and files.unfinished(data_dir).exists(),
             replace_diverged=instance.options.replace_diverged or not usable,
             replace_unrewound=instance.options.replace_unrewound or not usable,

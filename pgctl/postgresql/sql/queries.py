@@ -31,7 +31,7 @@ _POSITIONS = """
   'replayed_at', CASE WHEN r.recovery
                       THEN to_char(pg_last_xact_replay_timestamp(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM') END,
   'paused', CASE WHEN r.recovery THEN pg_is_wal_replay_paused() ELSE false END,
-  'receiver', (SELECT json_build_array(status, received_tli, latest_end_lsn)
+  'receiver', (SELECT json_build_array(status, received_tli, latest_end_lsn, pid)
                FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL)"""
 
 _PENDING = """pending_restart AND (source = 'configuration file'

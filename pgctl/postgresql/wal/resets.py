@@ -10,11 +10,14 @@ checkpoint, and no standby can replay up to it. So data are from before the rese
 A standby's slot retains that segment. Without one the segment is recycled, so the agent notes the position in the data
 directory. Every clone, rewind and backup takes that file along, and so every later leader has it.
 
+The same evidence shows that the data here were reset, and that the other server's do not continue them.
+
 Source: PostgreSQL 15, pg_resetwal.c (FindEndOfXLOG, WriteEmptyXLOG).
 """
 
 import logging
 import struct
+from contextlib import suppress
 
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData
@@ -31,9 +34,12 @@ from pgctl.primitives.units import Instant
 log = logging.getLogger(__name__)
 
 NOTE = "pgctl.resetwal.json"
+HELD_BACK = "pgctl.held-back"
+"""This file marks data that must get no WAL, because they are from before a reset of their upstream."""
 UPGRADED = "upgraded to PostgreSQL"
 """How the reason in a timeline history begins where a major upgrade has reset the WAL, after a clean shutdown."""
 
+_SEGMENT_HEADER = 40
 _HEAD = struct.Struct("=8xQI12xI4xI4xQ")
 """A segment's address, the rest of an earlier record, and its size; then its first record's length and predecessor."""
 _EVIDENCE = f"""SELECT encode(pg_read_binary_file('{NOTE}', 0, 1024, true), 'escape'),
@@ -43,29 +49,55 @@ FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
 
 def note(instance: Instance) -> None:
     """Records the position of a reset, if the oldest segment here shows one. A failure is only logged."""
-    names = segments.names(instance)
-    if not names:
-        return
     try:
-        with (instance.wal_dir / names[0]).open("rb") as segment:
-            position = _reset_position(segment.read(_HEAD.size))
-        if position is not None:
+        if (position := _own_position(instance)) is not None:
             files.write_if_changed(instance.data_dir / NOTE, file_versions.dumps({"lsn": position}))
-    except (OSError, ServerError) as error:
+    except ServerError as error:
         log.info("could not record whether pg_resetwal has been run: %s", error)
+
+
+def mark(instance: Instance, *, held_back: bool) -> None:
+    """Creates or removes the file `HELD_BACK`. Raises ServerError."""
+    if held_back:
+        files.write_if_changed(instance.data_dir / HELD_BACK, "")
+    else:
+        files.remove_if_there(instance.data_dir / HELD_BACK)
 
 
 def separates(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
     """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
     if control is None or control.redo_lsn is None:
         raise ServerError("the position of the last checkpoint here is not known")
-    ((noted, head),) = connection.ask(instance, upstream, _EVIDENCE, None, deadline)
-    noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
-    position = _reset_position(bytes.fromhex(head or "")) or noted_position
+    position = _position_on(instance, upstream, deadline)
     if position is None or control.redo_lsn >= position:
         return False
     history = timeline_history.remote(instance, upstream, control.system_identifier, deadline)
     return not any(each.timeline >= control.last_timeline and each.reason.startswith(UPGRADED) for each in history.switches)
+
+
+def only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
+    """Returns whether the last checkpoint here is that of a reset which `upstream` does not have. Raises ServerError.
+
+    No standby can start from that checkpoint. After a later one, the records are compared as usual (`same_log`).
+    """
+    position = _own_position(instance)
+    if position is None or control is None or control.checkpoint_lsn != position + _SEGMENT_HEADER:
+        return False
+    return _position_on(instance, upstream, deadline) != position
+
+
+def _own_position(instance: Instance) -> Lsn | None:
+    """Returns the position of a reset, if the oldest segment here shows one."""
+    with suppress(OSError, IndexError), (instance.wal_dir / segments.names(instance)[0]).open("rb") as segment:
+        return _reset_position(segment.read(_HEAD.size))
+    return None
+
+
+def _position_on(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
+    """Returns the position of the last reset that another server knows of. Raises ServerError."""
+    ((noted, head),) = connection.ask(instance, upstream, _EVIDENCE, None, deadline)
+    noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
+    return _reset_position(bytes.fromhex(head or "")) or noted_position
 
 
 def _reset_position(head: bytes) -> Lsn | None:

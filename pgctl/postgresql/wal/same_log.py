@@ -31,7 +31,9 @@ _HEAD = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
 _PAGE, _PAGE_HEADER = 1024, 40
 """The smallest page of WAL, and the longest header before its first record."""
-_READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
+_READ = """SELECT encode(coalesce(pg_read_binary_file(%s, %s::bigint, %s::bigint, true),
+                                  pg_read_binary_file(%s || '.partial', %s::bigint, %s::bigint, true)), 'hex')"""
+"""A server that archives renames the segment in which it is promoted."""
 _FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
 WHERE NOT pg_is_in_recovery()"""
 _RECORD = re.compile(r"rmgr: .* lsn: ([0-9A-F]+/[0-9A-F]+),")
@@ -104,7 +106,8 @@ def _differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn,
         mine = os.pread(file.fileno(), _HEAD, offset)
     if not mine:
         return False
-    ((found,),) = connection.ask(instance, upstream, _READ, [f"pg_wal/{name}", offset, len(mine)], deadline)
+    place = [f"pg_wal/{name}", offset, len(mine)]
+    ((found,),) = connection.ask(instance, upstream, _READ, place * 2, deadline)
     return bool(found) and found != mine.hex()
 
 

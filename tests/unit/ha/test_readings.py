@@ -36,11 +36,11 @@ def test_an_ordered_restart_in_pause_asks_whether_the_data_can_follow() -> None:
     assert readings.upstream_history(reader.read([*down, "order restart"])) is not None
 
 
-def test_a_stopped_standby_whose_wal_is_on_another_timeline_than_the_leaders_is_compared() -> None:
+def test_a_stopped_standby_is_compared_even_on_the_leaders_timeline_because_that_may_have_been_reset() -> None:
     down = 'server down control "in archive recovery" ends 0/5000060 timeline'
-    for timeline, compared in ((1, True), (2, False)):
+    for timeline in (1, 2):
         view = reader.read(["host b", "member a primary timeline 2", "leader a", f"{down} {timeline}"])
-        assert (readings.upstream_history(view) is not None) is compared
+        assert readings.upstream_history(view) is not None
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from pgctl.ha import irreversible, retries
 from pgctl.ha.actions import data
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstream
-from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.effects import PublishMember, StartJob
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.view import JobState
 from pgctl.model.timeline import Parting
@@ -37,7 +37,8 @@ def test_after_a_reset_the_agent_leaves_the_choice_to_an_operator():
     assert not (server.rebuild_allowed(view) or server.rewindable(view) or server.rewind_due(view))
     for job in (data.rebuild_job(view), Rewind(source=upstream.source(view))):
         assert "pg_resetwal" in irreversible.objection(view, StartJob(job))
-    (problem,) = data.wait_for_operator(view).effects[-1].member.problems
+    (published,) = (each for each in data.wait_for_operator(view).effects if isinstance(each, PublishMember))
+    (problem,) = published.member.problems
     message, _, hint = Failure.parse(problem)
     assert "pg_resetwal" in message and "--candidate b" in hint and "pgctl reinit" in hint
 
@@ -47,6 +48,7 @@ def test_after_a_reset_a_requested_clone_sets_the_data_aside_unless_their_loss_i
     job = data.rebuild_job(view)
     assert irreversible.objection(view, StartJob(job)) is None
     assert job.must_set_aside and not job.may_delete_first and job.conf.create_replica_methods == ("basebackup",)
+    assert job.conf.upstream is not None and not job.conf.held_back
     assert replace(job, loss_accepted=True).may_delete_first
 
 

@@ -1,0 +1,65 @@
+"""This module keeps a standby from connecting to a primary on which pg_resetwal may have been run. It does no I/O.
+
+A stream begins at the start of a segment, and PostgreSQL writes it over what the standby has there. After a reset that is
+other WAL, and the only copy of the lost commits is destroyed. So a standby that has lost its stream while an operator may be
+at work on the primary is left without an upstream, until its agent has compared the two servers. If that finds a reset, the
+standby is held back (`divergence.held_back`).
+
+A primary that its agent restarts is not checked, because commits would wait for that. A known weakness: PostgreSQL connects
+again after wal_retrieve_retry_interval, so the agent must see the end of the stream before the primary is back.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha import vacancy
+from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication import remote_primary
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.member import State
+from pgctl.model.server import Phase
+from pgctl.model.server_config import ServerConfig, Upstream
+
+
+def standby_conf(view: View) -> ServerConfig:
+    """Returns the configuration of the standby that runs here, without an upstream that has yet to be compared.
+
+    In a pause a primary may return without a leader lock, so the upstream is remembered. Otherwise only a reading of the
+    DCS that has a leader gives the standby one again, as `failover.vote` requires.
+    """
+    wanted = upstreams.standby_conf(view)
+    if wanted.upstream is None or not was_read(view) or not _must_wait(view, wanted.upstream):
+        return wanted
+    return replace(wanted, upstream=None, withheld=wanted.upstream if view.settings.pause else None)
+
+
+def upstream_without_lock(view: ReadView) -> Upstream | None:
+    """Returns the server to compare with in a pause that has no leader. None is compared during an election."""
+    is_needed = _has_no_stream(view) and not failover_requests.due(view)
+    return upstreams.observe(view).upstream if is_needed else None
+
+
+def _must_wait(view: ReadView, upstream: Upstream) -> bool:
+    leader = view.cluster.leader_name
+    cascades = leader not in (None, upstream.name)
+    if not _has_no_stream(view) or view.upstream_history is not None or cascades:
+        return False
+    if view.server.detached:
+        return view.upstream_history_read or leader is None or _operator_may_be_at_work(view)
+    return _operator_may_be_at_work(view) and not failover_requests.due(view)
+
+
+def _has_no_stream(view: View) -> bool:
+    is_idle = view.server.phase is Phase.STANDBY and view.server.replication_state != "streaming"
+    return is_idle and remote_primary.section(view) is None
+
+
+def _operator_may_be_at_work(view: ReadView) -> bool:
+    """Returns whether no agent is about to start or to replace the primary."""
+    if view.settings.pause:
+        return True
+    if view.cluster.leader is None:
+        return vacancy.duration(view) > view.settings.ttl and not failsafe.promised(view)
+    leader = view.cluster.leader_member
+    return leader is not None and leader.state in (State.STOPPED, State.START_FAILED)
