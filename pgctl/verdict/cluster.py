@@ -204,7 +204,7 @@ def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None)
     """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it."""
     member = cluster.member(name)
     logs = agent_advice.log(cluster, name, reading.answers)
-    is_about_other = meaning is not None and meaning is not reported.FAILED_START
+    is_about_other = meaning not in (None, reported.FAILED_START, reported.UNKNOWN)
     if member is not None and member.failed_start is not None and not is_about_other:
         return restarts.remedy(cluster, member.failed_start)
     if (failure := _failure(cluster, reading, name)) is not None and failure.hint:

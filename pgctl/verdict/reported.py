@@ -23,7 +23,7 @@ class Meaning(NamedTuple):
 
 SEARCH = "look for the cause in the server's log and in {log}"
 FAILED_START = Meaning("The new settings are not in effect there.", "correct them with `{edit_config}`")
-_UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH, may_be_lost_writes=True)
+UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH, may_be_lost_writes=True)
 _MEANINGS: Mapping[str, Meaning] = {
     ProblemKind.NOT_SERVING: Meaning("Its clients hang, or cannot connect.", f"check its disks and its load, and {SEARCH}"),
     ProblemKind.WRAPAROUND: Meaning(
@@ -96,15 +96,15 @@ def behind(member: Member | None, sentence: str) -> Meaning | None:
     for problem, kind in _with_kinds(member):
         is_cause = sentence.endswith(f": {problem}") if is_in_service else kind in _EXPLAIN_ABSENCE
         if is_cause:
-            return _MEANINGS.get(kind, _UNKNOWN)
+            return _MEANINGS.get(kind, UNKNOWN)
     return None
 
 
 def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
     """Returns whether a finding with this sentence may be all that tells of lost writes."""
     if _is_of_member_in_service(member, sentence):
-        return (behind(member, sentence) or _UNKNOWN).may_be_lost_writes
-    return any(_MEANINGS.get(kind, _UNKNOWN).may_be_lost_writes for _, kind in _with_kinds(member))
+        return (behind(member, sentence) or UNKNOWN).may_be_lost_writes
+    return any(_MEANINGS.get(kind, UNKNOWN).may_be_lost_writes for _, kind in _with_kinds(member))
 
 
 def _is_of_member_in_service(member: Member | None, sentence: str) -> bool:
