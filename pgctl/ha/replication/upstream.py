@@ -63,7 +63,7 @@ def target(view: ReadView) -> Member | None:
 def source(view: ReadView) -> Upstream | None:
     """The server to clone from: a member tagged `clonefrom` that follows the leader, by most WAL, or else the leader.
 
-    After a clone that has not helped it is the leader.
+    Those in this member's site go first, even the leader. After a clone that has not helped it is the leader.
     In a standby cluster without a leader it is the remote, whose slot the cloning member uses, as it will be the leader.
     """
     cluster = view.cluster
@@ -78,11 +78,10 @@ def source(view: ReadView) -> Upstream | None:
         if member.tags.clonefrom and member.name not in (view.me, leader.name) and _follows(cluster, member, leader)
     ]
     tagged.sort(key=lambda member: (-(member.xlog_location or 0), member.name))
-    for member in [] if from_leader else tagged:
-        found = upstream_of(view, member, slot=False)
-        if found is not None:
-            return found
-    return upstream_of(view, leader, slot=False)
+    members = [leader] if from_leader else [*tagged, leader]
+    if view.host.site is not None:
+        members.sort(key=lambda member: member.site != view.host.site)
+    return next(filter(None, (upstream_of(view, member, slot=False) for member in members)), None)
 
 
 def _follows(cluster: Cluster, member: Member, leader: Member) -> bool:
