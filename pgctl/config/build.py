@@ -306,8 +306,9 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         reader.report("bootstrap.method", f'names "{method}", which has no command: initdb is used', error=False)
         method = "initdb"
     initdb = section.get("initdb")
+    dcs = settings.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings.NEW_CLUSTER
     return BootstrapSection(
-        dcs=settings.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings.NEW_CLUSTER,
+        dcs={**settings.NEW_WITH_SITES, **dcs} if reader.text("site").strip() else dcs,
         method=method,
         methods=methods,
         initdb=tuple({key: value} for key, value in initdb.items())

@@ -175,6 +175,8 @@ bootstrap:
     synchronous_mode: true  # use synchronous replication, and promote only synchronous standbys
     # synchronous_mode_strict: false  # let commits wait while there is no synchronous standby
     # synchronous_node_count: 1  # how many standbys must confirm each commit
+    # synchronous_cross_site: null  # in which sites the synchronous standbys are; without it, each commit gets a copy in another site if it can
+    # failover_site_first: null  # let the primary's site count before `failover_priority` in an election; without it, that is so only if `synchronous_cross_site` is set
     failsafe_mode: true  # keep the primary running while the DCS is unavailable, as long as all members agree
     # fast_failover: false  # let a synchronous standby replace a lost primary before the leader's lease has ended
     # host_silence_timeout: 1.5  # how long a host may answer no probes before it counts as lost, at least 1 s; 0 turns these probes off

@@ -29,6 +29,8 @@ class Status(NamedTuple):
     lost_slots: tuple[str, ...] = ()
     local_commits: str = ""
     """See `ServerState.local_commits`. It is here because it must outlast the leader's key."""
+    current_site: str | None = None
+    """The site of the last leader."""
 
 
 class Leader(NamedTuple):
@@ -104,6 +106,11 @@ class Cluster(NamedTuple):
     def why_tagged(self, name: str, tag: str) -> str:
         """Returns why that member has a tag that a drain sets too. The text follows the member's name."""
         return "is drained" if self.is_drained(name) else f"has the tag {tag}"
+
+    def site_of(self, name: str) -> str | None:
+        """Returns the site in that member's key, or None if it has no site or no key."""
+        member = self.member(name)
+        return member.site if member is not None else None
 
     def is_drained(self, name: str) -> bool:
         """Returns whether a drain keeps that member out of service now.

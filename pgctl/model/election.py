@@ -67,6 +67,7 @@ class Reason(Enum):
     NOT_STREAMING = auto()
     SLOT_NOT_READY = auto()
     HAZARD = auto()
+    NO_STANDBY = auto()
 
 
 _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
@@ -130,18 +131,26 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     """Returns the member's rank. The member with the highest one goes first.
 
     Its WAL counts first, then that it has no hazard, then its logical slots, then how soon it would accept writes, and last
-    its failover_priority.
+    its site and its failover_priority.
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
     wal = (timeline, _stands_in(cluster, member), data_assessment.received(member, election.leader))
     readiness = (not member.hazard, -len(member.unready_slots), -replay.steps(member.lsn, member.replayed))
-    # The former leader lets the others go first after a switchover, so they must not wait for its priority.
-    priority = 0 if member.name == election.former_leader else member.tags.failover_priority
+    # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
+    preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
     gets_all_wal = election.request is not None and _is_led(election, member)
-    return (*readiness, *wal, priority) if gets_all_wal else (*wal, *readiness, priority)
+    return (*readiness, *wal, *preference) if gets_all_wal else (*wal, *readiness, *preference)
+
+
+def _preference(cluster: Cluster, member: PeerStatus) -> tuple[int, int]:
+    """Returns whether the member is in the primary's site, and its failover_priority, in the order in which they count."""
+    home = cluster.status.current_site
+    is_local = home is not None and cluster.site_of(member.name) == home
+    priority = member.tags.failover_priority
+    return (is_local, priority) if cluster.settings.site_before_priority else (priority, is_local)
 
 
 def _stands_in(cluster: Cluster, member: PeerStatus) -> bool:
@@ -301,7 +310,9 @@ def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerSt
         yield Blocker(Reason.PROMISED, text)
     is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     others = (each for each in cluster.members if each.name not in (leader.name, member.name))
-    has_standby = any(each.state == State.RUNNING and sync_eligibility.may_be_synchronous(each) for each in others)
+    has_standby = any(
+        each.state == State.RUNNING and sync_eligibility.may_confirm(cluster, each, member.name) for each in others
+    )
     if is_strict and not has_standby and not _accepts_losses(election):
         yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
 
@@ -330,7 +341,9 @@ def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Ite
     # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
     must_be_listed = _is_led(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:
-        yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
+        is_ruled_out = not sync_eligibility.site_allows(cluster, member.name)
+        because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_ruled_out else ""
+        yield Blocker(Reason.NOT_SYNCHRONOUS, f"is not synchronous{because}")
     stored = cluster.member(member.name)
     is_strict = settings.synchronous and settings.synchronous_mode_strict
     if is_strict and stored is not None and stored.unanswered:
@@ -363,6 +376,8 @@ def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
         names = ", ".join(member.unready_slots)
         text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
         yield Blocker(Reason.SLOT_NOT_READY, text)
+    if lack := sync_eligibility.lack_by_site(election.cluster, member.name):
+        yield Blocker(Reason.NO_STANDBY, lack)
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:

@@ -55,7 +55,8 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
     settings = cluster.settings
     is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
     standbys = (each for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
-    if settings.standby_cluster is None or not is_strict or any(map(sync_eligibility.may_be_synchronous, standbys)):
+    has_standby = any(sync_eligibility.may_confirm(cluster, each) for each in standbys)
+    if settings.standby_cluster is None or not is_strict or has_standby:
         return None
     return Hazard.NO_SYNCHRONOUS_STANDBY
 

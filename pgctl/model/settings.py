@@ -14,6 +14,7 @@ from pgctl.model.values.pair import Pair
 from pgctl.model.values.proxy import Proxy
 from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
 from pgctl.model.values.setting_types import Consent as Consent
+from pgctl.model.values.setting_types import CrossSite as CrossSite
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.values.setting_types import SyncMode as SyncMode
 
@@ -39,6 +40,8 @@ class Settings(NamedTuple):
     synchronous_mode: SyncMode = SyncMode.OFF
     synchronous_mode_strict: bool = False
     synchronous_node_count: int = 1
+    synchronous_cross_site: CrossSite | None = None
+    failover_site_first: bool | None = None
     failsafe_mode: bool = False
     fast_failover: bool = False
     failover_on_crash: bool = False
@@ -88,6 +91,13 @@ class Settings(NamedTuple):
         return self.synchronous_mode is not SyncMode.OFF and self.standby_cluster is None
 
     @property
+    def site_before_priority(self) -> bool:
+        """Whether an election prefers the primary's site to a higher `failover_priority` in another site."""
+        if self.failover_site_first is None:
+            return self.synchronous_cross_site is not None
+        return self.failover_site_first
+
+    @property
     def margin(self) -> float:
         """The margin for a lease of `ttl`; see the function `margin`."""
         return margin(self.ttl)
@@ -127,6 +137,8 @@ commit and at most ten seconds: the lease, half a second until etcd notices its 
 does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and for members that run
 Patroni.
 """
+NEW_WITH_SITES: Mapping[str, object] = {"failover_site_first": True}
+"""A new cluster also gets these if the member that creates it has a site."""
 
 TABLE: tuple[Setting, ...] = (
     Setting("ttl", Kind.TIMING, "how long the leader's lease lasts if it is not renewed", 5),
@@ -203,6 +215,17 @@ TABLE: tuple[Setting, ...] = (
     Setting("synchronous_mode", Kind.SYNC, "use synchronous replication, and promote only synchronous standbys"),
     Setting("synchronous_mode_strict", Kind.FLAG, "let commits wait while there is no synchronous standby"),
     Setting("synchronous_node_count", Kind.COUNT, "how many standbys must confirm each commit", 1),
+    Setting(
+        "synchronous_cross_site",
+        Kind.CROSS_SITE,
+        "in which sites the synchronous standbys are; without it, each commit gets a copy in another site if it can",
+    ),
+    Setting(
+        "failover_site_first",
+        Kind.FLAG,
+        "let the primary's site count before `failover_priority` in an election; without it, that is so only if "
+        "`synchronous_cross_site` is set",
+    ),
     Setting(
         "failsafe_mode", Kind.FLAG, "keep the primary running while the DCS is unavailable, as long as all members agree"
     ),

@@ -34,4 +34,5 @@ def expected(cluster: Cluster, request: FailoverRequest | None) -> bool:
     if request is None or request.by != BY_AGENT_EXIT or not cluster.synchronous:
         return pending(cluster, request)
     unlisted = (member for member in cluster.members if not cluster.sync.lists(member.name))
-    return any(sync_eligibility.obstacle(cluster, member) is None for member in unlisted)
+    allowed = (member for member in unlisted if sync_eligibility.site_allows(cluster, member.name))
+    return any(sync_eligibility.obstacle(cluster, member) is None for member in allowed)

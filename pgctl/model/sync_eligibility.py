@@ -6,9 +6,9 @@ This is about what a member is configured to be. Whether it streams, and confirm
 
 from typing import Protocol
 
-from pgctl.model import membership, sync
+from pgctl.model import cross_site, membership, sync
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Tags
+from pgctl.model.member import Member, State, Tags
 
 
 class Configured(Protocol):
@@ -26,8 +26,40 @@ def may_be_synchronous(member: Configured) -> bool:
     return _own_obstacle(member) is None
 
 
+def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None) -> bool:
+    """Returns whether that `primary`, or else the present one, may choose the member as a synchronous standby.
+
+    The candidate of a switchover need only pass `may_be_synchronous`, so that the primary can move to any site.
+    """
+    return may_be_synchronous(member) and site_allows(cluster, member.name, primary)
+
+
+def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool:
+    """Returns whether `synchronous_cross_site` lets that primary, or else the present one, choose the member."""
+    primary = primary or cluster.leader_name
+    home = cluster.site_of(primary) if primary else cluster.status.current_site
+    return cross_site.allows(cluster.settings.synchronous_cross_site, home, cluster.site_of(name))
+
+
+def lack_by_site(cluster: Cluster, primary: str) -> str | None:
+    """Says if `synchronous_cross_site` leaves that primary no standby in strict mode. The text follows its name."""
+    settings = cluster.settings
+    running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)
+    able = [member for member in running if may_be_synchronous(member)]
+    is_strict = settings.synchronous and settings.synchronous_mode_strict
+    if not is_strict or not able or any(site_allows(cluster, member.name, primary) for member in able):
+        return None
+    return (
+        f"would have no synchronous standby in strict mode, because synchronous_cross_site is "
+        f"{settings.synchronous_cross_site}, so its commits would wait"
+    )
+
+
 def obstacle(cluster: Cluster, member: Member) -> str | None:
-    """Returns why the present leader cannot make this member synchronous, or None. The text follows the member's name."""
+    """Returns why the present leader cannot make this member synchronous, not even for a switchover, or None.
+
+    The text follows the member's name.
+    """
     if member.tags.nosync:
         return cluster.why_tagged(member.name, "nosync")
     if own := _own_obstacle(member):

@@ -116,7 +116,8 @@ def _commits_resume(reading: Reading) -> Observation:
     if (candidate := _candidate(reading)) is None:
         return _NO_CANDIDATE
     others = (each for each in reading.picture.members.values() if each.name not in (reading.last_leader, candidate.name))
-    if any(each.source is not Source.NONE and sync_eligibility.may_be_synchronous(each.member) for each in others):
+    present = (each.member for each in others if each.source is not Source.NONE)
+    if any(sync_eligibility.may_confirm(reading.picture.cluster, member, candidate.name) for member in present):
         return HOLDS
     return fails("commits would then wait for a standby, because synchronous_mode_strict is on")
 

@@ -97,7 +97,7 @@ def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
     """Whether strict mode would find no synchronous standby without these."""
     left = (reading.by_name[name] for name in _streaming(reading, cluster) - set(gone))
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    return strict and not any(sync_eligibility.may_be_synchronous(each) for each in left)
+    return strict and not any(sync_eligibility.may_confirm(cluster, each) for each in left)
 
 
 def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:

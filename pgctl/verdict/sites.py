@@ -11,6 +11,7 @@ from pgctl.model import failover_outcome, membership, sites, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import CrossSite
 from pgctl.verdict import promises
 from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading
@@ -70,7 +71,7 @@ def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> Site
         next_leader = leader
         lossless = True
         result = f"{leader} remains the leader"
-    if next_leader is not None and _commits_would_wait(reading, cluster, {*lost, next_leader}):
+    if next_leader is not None and _commits_would_wait(reading, cluster, next_leader, lost):
         obstacles.append("commits would wait, because synchronous_mode_strict is on and no standby would be left")
     if obstacles:
         return SiteLoss(site, False, False, f"the cluster does not survive its loss: {', and '.join(obstacles)}")
@@ -97,7 +98,9 @@ def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator
     if not elsewhere:
         yield "no other site has a standby"
     elif cluster.synchronous and _copies_outside(cluster, lost) < 1:
-        yield "a commit may have no copy in another site"
+        mode = cluster.settings.synchronous_cross_site
+        by_choice = mode in (CrossSite.ANY, CrossSite.LOCAL_ONLY, CrossSite.PREFER_LOCAL)
+        yield "a commit may have no copy in another site" + (f", as synchronous_cross_site is {mode}" if by_choice else "")
     else:
         reasons = "; ".join(f"{name} {blocker.text}" for name, blocker in elsewhere.items() if blocker)
         yield f"no standby in another site could take over ({reasons})"
@@ -112,10 +115,10 @@ def _copies_outside(cluster: Cluster, lost: Set[str]) -> int:
     return confirmations - sum(cluster.sync.is_standby(name) for name in lost)
 
 
-def _commits_would_wait(reading: Reading, cluster: Cluster, no_standbys: Set[str]) -> bool:
-    """Returns whether strict mode would find no synchronous standby among the members that are not named."""
+def _commits_would_wait(reading: Reading, cluster: Cluster, primary: str, lost: Set[str]) -> bool:
+    """Returns whether strict mode would find no synchronous standby for that primary among the members that are left."""
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return False
-    others = (member for member in cluster.members if member.name not in no_standbys)
+    others = (member for member in cluster.members if member.name not in (primary, *lost))
     streaming = (member for member in others if membership.is_streaming(member) and reading.statuses[member.name].reachable)
-    return not any(sync_eligibility.may_be_synchronous(member) for member in streaming)
+    return not any(sync_eligibility.may_confirm(cluster, member, primary) for member in streaming)

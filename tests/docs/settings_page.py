@@ -39,6 +39,8 @@ def page() -> str:
     for row in settings.TABLE:
         older = f" (older name: {', '.join(f'`{name}`' for name in row.older)})" if row.older else ""
         new = f"**{shown(settings.NEW_CLUSTER[row.name])}**" if row.name in settings.NEW_CLUSTER else ""
+        if row.name in settings.NEW_WITH_SITES:
+            new = f"**{shown(settings.NEW_WITH_SITES[row.name])}**, if its first member has a site"
         values = f"{shown(row.default)} | {new} | {_range(row)}"
         lines.append(f"| `{row.name}` | {row.kind} | {values} | {row.meaning}{older} |")
     lines.append(PARAMETERS)

@@ -43,14 +43,33 @@ def switch_over(cluster, site):
     assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
 
 
-def test_the_other_site_has_every_commit_and_takes_over(build):
+def set_cross_site(cluster, value):
+    done = cluster.pgctl("edit-config", "-s", f"synchronous_cross_site={value}", "--yes")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def loss_of_east(cluster):
+    east, *_ = json.loads(cluster.pgctl("status", "-f", "json").stdout)["sites"]
+    assert east["site"] == "east"
+    return east
+
+
+def test_the_mode_changes_under_load_and_the_other_site_takes_over_with_every_commit(build):
     """The neighbour is up first, and would satisfy `ANY 1` if it were listed."""
     cluster, leader, neighbour, remote = start_in_sites(build, "quorum")
     wait_for_synchronous(cluster, remote)
     assert cluster.api_document(remote, "/patroni")["site"] == "west"
-    east, _ = json.loads(cluster.pgctl("status", "-f", "json").stdout)["sites"]
-    assert (east["site"], east["survived"], east["lossless"]) == ("east", True, True), east
+    assert cluster.read().status.current_site == "east"
     with Writer(cluster) as writer:
+        writer.wait_more(20)
+        set_cross_site(cluster, "local_only")
+        wait_for_synchronous(cluster, neighbour)
+        assert "no copy in another site" in loss_of_east(cluster)["text"]
+        writer.wait_more(20)
+        set_cross_site(cluster, "remote_only")
+        wait_for_synchronous(cluster, remote)
+        east = loss_of_east(cluster)
+        assert (east["survived"], east["lossless"]) == (True, True), east
         writer.wait_more(20)
         for name in (neighbour, leader):
             cluster.lose_host(name)
@@ -88,8 +107,7 @@ def test_a_neighbour_is_synchronous_only_while_the_other_site_is_lost(build, mod
         cluster.lose_host(remote)
         wait_for_synchronous(cluster, neighbour)
         writer.wait_more(20)
-        east, *_ = json.loads(cluster.pgctl("status", "-f", "json").stdout)["sites"]
-        assert east["survived"] is False, east
+        assert loss_of_east(cluster)["survived"] is False
         cluster.start_agent(remote)
         wait_for_synchronous(cluster, remote)
         writer.wait_more(20)

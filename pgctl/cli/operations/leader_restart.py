@@ -96,7 +96,7 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     is_ready = any(is_streaming(each) and cluster.sync.is_standby(each.name) for each in standbys)
     if is_ready or not standbys or not cluster.synchronous or cluster.settings.pause:
         return None
-    able = [each for each in standbys if sync_eligibility.may_be_synchronous(each)]
+    able = [each for each in standbys if sync_eligibility.may_confirm(cluster, each)]
     lags = {str(each.name): lsn.lag(cluster.status.optime, each.xlog_location) for each in able if each.xlog_location}
     patience = _SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait
     notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}

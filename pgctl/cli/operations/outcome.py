@@ -135,8 +135,10 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
         return False
     streaming = (member for member in cluster.members if membership.is_streaming(member))
-    able = [member for member in streaming if sync_eligibility.obstacle(cluster, member) is None]
-    awaited = [member for member in able if not member.tags.nofailover] or able
+    allowed = (member for member in streaming if sync_eligibility.site_allows(cluster, member.name))
+    able = [member for member in allowed if sync_eligibility.obstacle(cluster, member) is None]
+    site_comes_first = cluster.settings.synchronous_cross_site is not None
+    awaited = [member for member in able if site_comes_first or not member.tags.nofailover] or able
     is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(each.name) for each in awaited)
     return bool(able) and not is_listed
 

@@ -93,7 +93,7 @@ def _blocks_commits(cluster: Cluster, restarted: Sequence[Member], down: Mapping
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return None
     standbys = [each for each in cluster.members if each.name not in down and each.name != cluster.leader_name]
-    able = [each.name for each in standbys if sync_eligibility.may_be_synchronous(each)]
+    able = [each.name for each in standbys if sync_eligibility.may_confirm(cluster, each)]
     return able[0] if len(able) == 1 and able[0] in {member.name for member in restarted} else None
 
 

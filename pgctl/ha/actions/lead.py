@@ -37,7 +37,7 @@ from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import holdups
+from pgctl.model import holdups, sites
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
@@ -90,6 +90,9 @@ def take_over(view: ReadView) -> Plan:
     while the DCS refuses the lock, as during a lock delay of Consul.
     """
     plan = _acquire_and_promote(view)
+    last_site = view.cluster.status.current_site
+    if sites.differ(last_site, view.host.site):
+        plan = reconcile.add(plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}")
     return plan if view.cluster.member(view.me) else replace(plan, effects=(*reconcile.publish(view), *plan.effects))
 
 

@@ -332,10 +332,12 @@ def commits_need_replay(view: ReadView) -> bool:
     """Returns whether commits wait in strict mode until this standby streams, which it does only after all its replay."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
     able = [
-        each for each in view.cluster.members if membership.is_streaming(each) and sync_eligibility.may_be_synchronous(each)
+        each
+        for each in view.cluster.members
+        if membership.is_streaming(each) and sync_eligibility.may_confirm(view.cluster, each)
     ]
     streams = view.server.replication_state == "streaming"
-    is_needed = sync_eligibility.may_be_synchronous(view.host) and all(each.name == view.me for each in able)
+    is_needed = sync_eligibility.may_confirm(view.cluster, view.host) and all(each.name == view.me for each in able)
     return strict and not streams and is_needed
 
 

@@ -116,7 +116,12 @@ def standing(view: ReadView) -> Standing:
     if vacancy.duration(view) > RIVAL_GRACE:
         # Patroni does not rank by logical slots or hazards, and may wait for this member: they hold it back only briefly.
         own = replace(own, unready_slots=(), hazard="")
-    return failover_outcome.standing(election_for(view), own, view.peers or ())
+    automatic = election_for(view)
+    if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE:
+        # Nor does an earlier agent rank by sites. The promises of failsafe mode may hold up all members for a ttl.
+        status = view.cluster.status._replace(current_site=None)
+        automatic = automatic._replace(cluster=view.cluster._replace(status=status))
+    return failover_outcome.standing(automatic, own, view.peers or ())
 
 
 def own_status(view: View) -> PeerStatus:

@@ -82,7 +82,12 @@ def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
     def could_confirm(peer: PeerStatus) -> bool:
         streams_from_winner = not peer.tags.nostream and peer.tags.replicatefrom in (None, view.me, winner.name)
         is_close = peer.timeline == winner.timeline and not replay.steps(winner.lsn, peer.replayed or peer.lsn)
-        return peer.reachable and streams_from_winner and is_close and sync_eligibility.may_be_synchronous(peer)
+        return (
+            peer.reachable
+            and streams_from_winner
+            and is_close
+            and sync_eligibility.may_confirm(view.cluster, peer, winner.name)
+        )
 
     others = (peer for peer in view.peers or () if peer.name not in (view.me, winner.name))
     return not view.settings.synchronous_mode_strict or any(map(could_confirm, others))

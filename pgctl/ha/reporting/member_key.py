@@ -241,6 +241,7 @@ def status(view: ReadView) -> Status:
         retain_slots=wanted_slots.retained(view).names,
         lost_slots=lost_slots.names(view),
         local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else before.local_commits,
+        current_site=view.host.site,
     )
 
 

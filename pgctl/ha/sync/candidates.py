@@ -4,7 +4,8 @@ Where members have sites, each commit should have a copy outside the primary's s
 confirms each commit, so it is enough that standbys in other sites rank first. In quorum mode `ANY k` is satisfied by the
 k fastest, which usually are the primary's neighbours. So at most k - 1 neighbours are chosen, and then any k standbys
 include one in another site. The same bound lets the other sites elect a primary: of n voters, n - k + 1 are left, which is
-the q + 1 that `planner` asks for. Sites only shape the goal, and the planner's proof holds for every goal.
+the q + 1 that `planner` asks for. The setting `synchronous_cross_site` replaces that choice by one of `model.cross_site`.
+Sites only shape the goal, and the planner's proof holds for every goal.
 
 Names are compared without regard to case here, and are spelt as their members spell them.
 """
@@ -16,7 +17,7 @@ from pgctl.ha.sync import evidence, host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import election, sites, sync_candidate, sync_eligibility
+from pgctl.model import cross_site, election, sites, sync_candidate, sync_eligibility
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
@@ -99,13 +100,18 @@ def _is_remote(view: View, member: Member) -> bool:
     return sites.differ(view.host.site, member.site)
 
 
+def _site_allows(view: View, member: Member) -> bool:
+    return cross_site.allows(view.settings.synchronous_cross_site, view.host.site, member.site)
+
+
 def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
     """Keeps the published standbys, so that commits wait for them in strict mode.
 
-    A member that is to be forgotten is taken out, because it will never confirm a commit.
+    A member is taken out if it is to be forgotten and so will never confirm a commit, or if its site rules it out.
     """
-    forgotten = {name.lower() for name in view.forgotten}
-    remaining = frozenset(name for name in published.voters if name.lower() not in forgotten)
+    ruled_out = (member.name for member in view.cluster.members if not _site_allows(view, member))
+    unwanted = {name.lower() for name in (*view.forgotten, *ruled_out)}
+    remaining = frozenset(name for name in published.voters if name.lower() not in unwanted)
     if remaining != published.voters:
         confirmations = len(published.voters) - published.quorum
         published = planner.goal_for(remaining, confirmations, quorum=published.quorum > 0).published
@@ -144,7 +150,7 @@ def _stand_ins(view: ReadView, usual: tuple[str, ...]) -> tuple[str, ...]:
     suspected = host_loss.suspected(view)
     if quorum_mode(view) or suspected.isdisjoint(usual):
         return ()
-    others = [member.name for member in _near_enough(view, eligible(view)) if member.name not in (*usual, *suspected)]
+    others = [member.name for member in _ranked(view) if member.name not in (*usual, *suspected)]
     return tuple(others[: len(suspected.intersection(usual))])
 
 
@@ -153,7 +159,8 @@ def expected(view: ReadView) -> bool:
     promoted_at = view.recall(SyncEvidence).role_since
     if view.cluster.sync.standbys or promoted_at is None or view.since(promoted_at) >= _EXPECTED_WITHIN:
         return False
-    return any(member.name != view.me and _runs_and_may_be_synchronous(member) for member in view.cluster.members)
+    others = (member for member in view.cluster.members if member.name != view.me)
+    return any(_runs_and_may_be_synchronous(member) and _site_allows(view, member) for member in others)
 
 
 def _for_switchover(view: ReadView) -> tuple[str, ...]:
@@ -179,22 +186,29 @@ def _for_switchover(view: ReadView) -> tuple[str, ...]:
 
 def _usual(view: ReadView) -> tuple[str, ...]:
     """Returns the standbys that are synchronous while no host is suspected and no switchover is requested."""
-    ranked = _near_enough(view, eligible(view))
+    ranked = _ranked(view)
     chosen = _for_quorum(view, ranked) if quorum_mode(view) else ranked[: view.settings.synchronous_node_count]
     return tuple(member.name for member in chosen)
 
 
+def _ranked(view: ReadView) -> list[Member]:
+    """Returns the eligible standbys that their sites and their lag allow, the best first."""
+    standbys = [standby for standby in eligible(view) if _site_allows(view, standby.member)]
+    if (mode := view.settings.synchronous_cross_site) is not None:
+        turns = cross_site.turns(mode, view.host.site, [standby.member.site for standby in standbys])
+        turn_of = {standby.member.name: turn for standby, turn in zip(standbys, turns, strict=True)}
+        standbys.sort(key=lambda standby: (_troubles(view, standby.member), turn_of[standby.member.name]))
+    return _near_enough(view, standbys)
+
+
 def _for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
-    """Returns the standbys that would make a good primary, but too few of the primary's neighbours to confirm a commit.
+    """Returns the standbys that would make a good primary, and are in the right sites.
 
     The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
     """
     wanted = view.settings.synchronous_node_count
-    preferred = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
-    remote = [member for member in preferred if _is_remote(view, member)]
-    if remote:
-        neighbours = [member for member in preferred if member not in remote]
-        preferred = remote + neighbours[: wanted - 1]
+    good = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
+    preferred = _in_right_sites(view, good)
     reserve = [member for member in ranked if member not in preferred]
     slow_names = slow.standbys(view)
     prompt_preferred = sum(member.name not in slow_names for member in preferred)
@@ -204,8 +218,17 @@ def _for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
     return preferred + reserve[: max(0, to_reach_count, to_stand_in)]
 
 
+def _in_right_sites(view: ReadView, members: list[Member]) -> list[Member]:
+    """Returns those that a quorum lists in any case. By default the primary's neighbours are too few to confirm a commit."""
+    if (mode := view.settings.synchronous_cross_site) is not None:
+        return [member for member in members if cross_site.is_first_choice(mode, view.host.site, member.site)]
+    remote = [member for member in members if _is_remote(view, member)]
+    neighbours = [member for member in members if member not in remote]
+    return remote + neighbours[: view.settings.synchronous_node_count - 1] if remote else neighbours
+
+
 def eligible(view: ReadView) -> list[Standby]:
-    """Returns the standbys that could be synchronous now, the best first."""
+    """Returns the standbys that could be synchronous now, the best first. `synchronous_cross_site` is not yet applied."""
     senders = evidence.streaming(view)
     standbys = []
     for member in view.cluster.members:
@@ -230,12 +253,10 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
     """Returns the key by which the best standby sorts first."""
     member = standby.member
     return (
-        member.name in slow.overdue(view),  # present evidence ranks above remembered evidence
-        member.replay_hangs,
-        member.name in slow.standbys(view),
+        *_troubles(view, member),
         member.tags.nofailover,
         bool(member.hazard),
-        not _is_remote(view, member),
+        view.settings.synchronous_cross_site is None and not _is_remote(view, member),
         -member.tags.sync_priority,
         -member.tags.failover_priority,  # only a synchronous standby is promoted
         member.name == view.recall(AddedCandidate).name,
@@ -244,6 +265,11 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
         -standby.position,
         member.name,
     )
+
+
+def _troubles(view: ReadView, member: Member) -> tuple[bool, ...]:
+    """Returns what makes a standby the last choice in any site. Present evidence ranks above remembered evidence."""
+    return member.name in slow.overdue(view), member.replay_hangs, member.name in slow.standbys(view)
 
 
 def _hangs(view: View, member: Member, position: Lsn) -> bool:

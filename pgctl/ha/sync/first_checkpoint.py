@@ -53,7 +53,7 @@ def _standby_comes_first(view: ReadView) -> bool:
         return False
     is_unprovable = bool(evidence.names) and view.server.version < _ALWAYS_LOOKS_BUSY_BEFORE
     standby_is_coming = any(
-        member.state in (State.RUNNING, State.STARTING) and sync_eligibility.may_be_synchronous(member)
+        member.state in (State.RUNNING, State.STARTING) and sync_eligibility.may_confirm(view.cluster, member)
         for member in view.cluster.members
         if member.name != view.me
     )

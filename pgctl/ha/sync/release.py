@@ -43,7 +43,7 @@ def irreplaceable(cluster: Cluster, me: str) -> bool:
         return False
     others = (member for member in cluster.members if member.name not in (me, cluster.leader_name))
     direct = (member for member in others if member.tags.replicatefrom in (None, cluster.leader_name))
-    return not any(membership.is_streaming(member) and sync_eligibility.may_be_synchronous(member) for member in direct)
+    return not any(membership.is_streaming(member) and sync_eligibility.may_confirm(cluster, member) for member in direct)
 
 
 def release_timeout(settings: Settings, *, backup: bool = False) -> float:

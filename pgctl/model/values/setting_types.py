@@ -21,6 +21,17 @@ class SyncMode(StrEnum):
     QUORUM = "quorum"
 
 
+class CrossSite(StrEnum):
+    """Where the synchronous standbys are, as seen from the primary's site."""
+
+    ANY = "any"
+    LOCAL_ONLY = "local_only"
+    REMOTE_ONLY = "remote_only"
+    PREFER_LOCAL = "prefer_local"
+    PREFER_REMOTE = "prefer_remote"
+    BALANCED = "balanced"
+
+
 class Consent(StrEnum):
     """Whether a behaviour of a later release is in effect. While it is pending, it is off, and `upgrade` asks."""
 
@@ -74,6 +85,7 @@ class Kind(StrEnum):
     COUNT = "count"
     FLAG = "boolean"
     SYNC = "off, on or quorum"
+    CROSS_SITE = "any, local_only, remote_only, prefer_local, prefer_remote or balanced"
     CONSENT = "off, on or pending"
     STANDBY = "standby cluster"
     NOTIFY = "url or command"
@@ -155,6 +167,13 @@ def _flag_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
         return type(third)("on" if parsed else "off"), ""
 
     return reader
+
+
+def _cross_site(value: object) -> tuple[CrossSite, str]:
+    try:
+        return CrossSite(str(value).strip().lower()), ""
+    except ValueError:
+        raise ValueError(f"must be {Kind.CROSS_SITE}, not {shown(value)}") from None
 
 
 def _mapping(value: object) -> tuple[Mapping[str, object], str]:
@@ -269,6 +288,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.COUNT: _number(parse_int),
     Kind.FLAG: _flag,
     Kind.SYNC: _flag_or(SyncMode.QUORUM),
+    Kind.CROSS_SITE: _cross_site,
     Kind.CONSENT: _flag_or(Consent.PENDING),
     Kind.STANDBY: _standby,
     Kind.NOTIFY: _notify,

@@ -35,7 +35,7 @@ def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode
 def _has_standby_for_commits(context: CommandContext, before: Cluster) -> bool:
     now = context.read_cluster(before.scope, journal=False)
     standbys = (member for member in now.members if member.name != now.leader_name)
-    return any(member.state != State.RESTORED and sync_eligibility.may_be_synchronous(member) for member in standbys)
+    return any(member.state != State.RESTORED and sync_eligibility.may_confirm(now, member) for member in standbys)
 
 
 def check_primary(context: CommandContext, member: Member) -> None:

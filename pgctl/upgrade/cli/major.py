@@ -47,9 +47,11 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
     return Forecast("upgrade", tuple(steps), _WAIT, LOSS_UNTIL_COPIED, _problems(cluster, found, Way.IN_PLACE))
 
 
-def _problems(cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = ()) -> tuple[str, ...]:
+def _problems(
+    cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = (), first: str | None = None
+) -> tuple[str, ...]:
     errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(found, way))
-    return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies), *errors)))
+    return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies, first), *errors)))
 
 
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
@@ -135,7 +137,7 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
         loss = LOSS_UNTIL_COPIED
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
-    problems = _problems(cluster, found, Way.LIVE, parts.copies)
+    problems = _problems(cluster, found, Way.LIVE, parts.copies, parts.first)
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
 

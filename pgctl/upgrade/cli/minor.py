@@ -114,7 +114,7 @@ def _without_candidate(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str
 def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
     """Blocks a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
     standbys = (each for each in cluster.members if each.name != cluster.leader_name)
-    able = [each for each in standbys if sync_eligibility.may_be_synchronous(each)]
+    able = [each for each in standbys if sync_eligibility.may_confirm(cluster, each)]
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or len(able) != 1 or able[0] not in waiting:
         return ()

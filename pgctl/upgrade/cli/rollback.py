@@ -63,7 +63,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
     missing = None if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
-    problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
+    problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies, plan.keeper))))
     return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
 
 

@@ -63,7 +63,7 @@ def general_blocker(view: ReadView, found: UpgradePlan) -> str | None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return parts.stops_writes(view.cluster, found.copies)
+    return parts.stops_writes(view.cluster, found.copies, found.first)
 
 
 def lagging(view: ReadView) -> str | None:

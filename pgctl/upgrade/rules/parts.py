@@ -36,13 +36,14 @@ def able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collect
     return tuple(member.name for member in able if membership.is_streaming(member))
 
 
-def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str | None:
+def stops_writes(cluster: Cluster, copies: Collection[str] = (), primary: str | None = None) -> str | None:
     """Why the new version accepts no writes until a standby is cloned, which may take long; None if it accepts them.
 
     In strict mode commits wait for a synchronous standby. `copies`: the members that have a clone before the handover.
+    `primary` is the member that takes over, if any.
     """
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     cloned = (member for member in cluster.members if member.name in copies)
-    if not strict or any(sync_eligibility.may_be_synchronous(member) for member in cloned):
+    if not strict or any(sync_eligibility.may_confirm(cluster, member, primary) for member in cloned):
         return None
     return "with synchronous_mode_strict writes would wait until a standby is cloned again"

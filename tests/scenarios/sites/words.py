@@ -2,9 +2,13 @@
 
 host a  site east  |  member b  site west      the member is in that site
 request  leader a  site west                   a switchover to that site
+sync on  cross-site balanced                   the setting synchronous_cross_site
+cluster  current-site east  [site-first]       the last leader's site in `/status`; the setting failover_site_first
 """
 
 from dataclasses import replace
+
+from pgctl.model.settings import CrossSite
 
 JOBS = {}
 
@@ -25,7 +29,23 @@ def request(draft, words):
         draft.cluster = draft.cluster._replace(failover_request=draft.cluster.failover_request._replace(site=site))
 
 
-READERS = {"host": host, "member": member, "request": request}
+def sync(draft, words):
+    if mode := words.value("cross-site"):
+        _change_settings(draft, synchronous_cross_site=CrossSite(mode))
+
+
+def cluster(draft, words):
+    if site := words.value("current-site"):
+        draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(current_site=site))
+    if words.flag("site-first"):
+        _change_settings(draft, failover_site_first=True)
+
+
+def _change_settings(draft, **values):
+    draft.cluster = draft.cluster._replace(settings=draft.cluster.settings._replace(**values))
+
+
+READERS = {"host": host, "member": member, "request": request, "sync": sync, "cluster": cluster}
 
 
 def word(effect):

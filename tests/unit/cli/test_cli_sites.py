@@ -61,3 +61,32 @@ def test_a_leader_that_may_not_know_sites_gets_no_scheduled_request(spread):
 def test_a_site_needs_a_name_and_no_candidate(spread, words):
     result = spread.run("switchover", "--force", *words)
     assert result.exit_code == 2 and "--site" in result.stderr
+
+
+STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
+
+
+@pytest.mark.parametrize(
+    ("stored", "assignment", "error"),
+    [
+        (STRICT, "synchronous_cross_site=local_only", "so its commits would wait"),
+        ({"synchronous_mode": True, "synchronous_cross_site": "local_only"}, "synchronous_mode_strict=on", "would wait"),
+        (STRICT, "synchronous_cross_site=local", "must be any, local_only,"),
+        (STRICT, "synchronous_cross_site=remote_only", ""),
+        ({"synchronous_mode": True}, "synchronous_cross_site=local_only", ""),
+        (STRICT | {"synchronous_cross_site": "local_only"}, "loop_wait=5", ""),
+    ],
+)
+def test_edit_config_refuses_a_mode_that_would_block_writes(spread, stored, assignment, error):
+    spread.member("b", site="north")
+    spread.put("config", stored)
+    result = spread.run("edit-config", "-s", assignment, "--yes")
+    assert result.exit_code == (1 if error else 0) and error in " ".join(result.stderr.split())
+
+
+def test_a_switchover_is_refused_if_the_new_primary_would_have_no_standby_in_strict_mode(spread):
+    spread.put("config", STRICT | {"synchronous_cross_site": "local_only"})
+    spread.put("sync", {"leader": "a", "sync_standby": "c"})
+    result = spread.run("switchover", "--candidate", "c", "--force")
+    assert result.exit_code == 1 and "its commits would wait" in " ".join(result.stderr.split())
+    assert not spread.agent("a").changes()

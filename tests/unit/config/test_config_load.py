@@ -180,6 +180,12 @@ def test_a_new_cluster_without_settings_of_its_own_begins_with_quick_ones(tmp_pa
     assert settings.read(settings.NEW_CLUSTER) == (meant, ())
 
 
+def test_a_new_cluster_with_a_site_fails_over_within_it_unless_it_says_otherwise(tmp_path):
+    assert loaded(tmp_path, {"site": "east", "bootstrap": {"dcs": {}}}).bootstrap.dcs == {"failover_site_first": True}
+    refused = {"failover_site_first": False}
+    assert loaded(tmp_path, {"site": "east", "bootstrap": {"dcs": refused}}).bootstrap.dcs == refused
+
+
 def test_a_whole_document_in_a_variable_stands_alone(tmp_path: Path) -> None:
     text = yaml.safe_dump(BASE)
     environment = {"PATRONI_CONFIGURATION": text, "PATRONI_NAME": "b"}

@@ -6,14 +6,15 @@ import pytest
 
 from pgctl.ha.sync import candidates
 from pgctl.ha.sync.planner import PublishedVoters
+from pgctl.model.settings import CrossSite
 from tests.scenarios import reader
 
 END = "lsn 0/5000060"
 
 
-def goal(mode, *members, more=()):
+def goal(mode, *members, more=(), host="host a site east"):
     """Returns what the primary a, in the site east, wants PostgreSQL to wait for, as (count, names)."""
-    lines = ["host a site east", f"sync {mode} published a", "leader a leased", f"server primary {END}"]
+    lines = [host, f"sync {mode} published a", "leader a leased", f"server primary {END}"]
     for member in members:
         lines += [f"member {member} {END} streams", f"walsender {member[0]} {END}"]
     required = candidates.goal(reader.read([*lines, *more]), PublishedVoters()).required
@@ -43,6 +44,40 @@ def goal(mode, *members, more=()):
 )
 def test_standbys_in_other_sites_are_chosen(mode, members, expected):
     assert goal(mode, *members) == expected
+
+
+SPREAD = ("b site east", "c site east", "d site west", "e site west", "f site north", "g sync_priority 9")
+
+
+@pytest.mark.parametrize(
+    ("cross_site", "first_four", "quorum_of_two", "quorum_of_four"),
+    [
+        ("any", "bcdg", "bcdefg", "bcdefg"),
+        ("local_only", "bc", "bc", "bc"),
+        ("remote_only", "def", "def", "def"),
+        ("prefer_local", "bcdg", "bc", "bcdg"),
+        ("prefer_remote", "bdef", "def", "bdef"),
+        ("balanced", "bdef", "bcdefg", "bcdefg"),
+    ],
+)
+def test_synchronous_cross_site_orders_and_limits_them(cross_site, first_four, quorum_of_two, quorum_of_four):
+    assert goal(f"on nodes 4 cross-site {cross_site}", *SPREAD) == (len(first_four), first_four)
+    assert goal(f"quorum nodes 2 cross-site {cross_site}", *SPREAD) == (2, quorum_of_two)
+    assert goal(f"quorum nodes 4 cross-site {cross_site}", *SPREAD) == (min(4, len(quorum_of_four)), quorum_of_four)
+
+
+def test_balanced_gives_each_site_one_before_any_gets_two():
+    assert goal("on nodes 3 cross-site balanced", *SPREAD) == (3, "bdf")
+
+
+@pytest.mark.parametrize("cross_site", CrossSite)
+def test_every_mode_acts_as_any_for_a_primary_without_a_site(cross_site):
+    assert goal(f"on nodes 2 cross-site {cross_site}", *SPREAD, host="host a") == (2, "bg")
+
+
+@pytest.mark.parametrize(("cross_site", "expected"), [("prefer_local", "c"), ("local_only", "b")])
+def test_only_a_preference_yields_to_a_slow_standby(cross_site, expected):
+    assert goal(f"on cross-site {cross_site}", "b site east", "c site west", more=["was-slow b for 10"]) == (1, expected)
 
 
 @pytest.mark.parametrize(("mode", "expected"), [("on", (1, "b")), ("quorum", (1, "bc"))])

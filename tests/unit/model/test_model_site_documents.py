@@ -28,3 +28,9 @@ def test_a_request_has_a_site_only_without_a_member():
 def test_a_scheduled_switchover_names_its_site():
     request = FailoverRequest("a", scheduled_at=datetime(2030, 1, 1, tzinfo=UTC), site="dc2")
     assert rest_documents.cluster(Cluster("prod", failover_request=request))["scheduled_switchover"]["to"] == "site dc2"
+
+
+def test_the_status_has_the_site_of_the_leader_only_if_there_is_one():
+    status = documents.read_status('{"optime":7,"current_site":"dc1"}')
+    assert json.loads(documents.write_status(status)) == {"optime": 7, "current_site": "dc1"}
+    assert documents.write_status(documents.read_status('{"optime":7,"current_site":[]}')) == '{"optime":7}'

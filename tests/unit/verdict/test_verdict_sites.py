@@ -6,7 +6,7 @@ from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.model.documents import tags
-from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.settings import CrossSite, Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.verdict import judge, sites
@@ -26,6 +26,7 @@ def reading(site_of, settings=ON, standbys="b", quorum=0, etcd=None, down="", lo
     cluster = clusters.cluster(*site_of, leader="a", settings=settings, sync=SyncState("a", tuple(standbys), quorum))
     for name, site in site_of.items():
         cluster = clusters.changed(cluster, name, site=site)
+    cluster = cluster._replace(status=cluster.status._replace(current_site=site_of["a"]))
     votes = tuple(EtcdStatus(name, "", "no answer" if name in down else "") for name in (site_of if etcd is None else etcd))
     return read(cluster, votes=votes, lost=lost)
 
@@ -117,3 +118,29 @@ def test_a_cluster_without_sites_hears_nothing_of_them():
     seen = read(clusters.changed(healthy(), "b", tags=tags.read({"zone": "east"})))
     output = verdict_view.render(seen, judge.judge(seen))
     assert "site" not in (formats.format_output(output, Format.PRETTY) + repr(output.value)).lower()
+
+
+def test_local_only_is_named_as_the_reason_why_no_other_site_takes_over():
+    found = texts(TWO_AND_WITNESSES, **with_witnesses(ON._replace(synchronous_cross_site=CrossSite.LOCAL_ONLY)))
+    assert found["east"] == f"{DOES_NOT}a commit may have no copy in another site, as synchronous_cross_site is local_only"
+
+
+@pytest.mark.parametrize(("mode", "survived"), [(CrossSite.REMOTE_ONLY, False), (CrossSite.PREFER_REMOTE, True)])
+def test_in_strict_mode_only_an_allowed_standby_lets_commits_continue(mode, survived):
+    strict = with_witnesses(ON._replace(synchronous_mode_strict=True, synchronous_cross_site=mode))
+    losses = {loss.site: loss for loss in sites.losses(reading(TWO_AND_WITNESSES, standbys="c", **strict))}
+    assert losses["west"].survived is survived
+    assert ("commits would wait" in losses["west"].text) is not survived
+
+
+def test_the_forecast_names_a_mode_that_leaves_no_standby():
+    verdict = judge.judge(reading(THREE, ON._replace(synchronous_cross_site=CrossSite.LOCAL_ONLY), standbys=""))
+    assert verdict.level == "degraded" and not verdict.failover.candidates
+    assert "b is not synchronous, because synchronous_cross_site is local_only" in verdict.failover.text
+
+
+@pytest.mark.parametrize(("mode", "waits"), [(CrossSite.LOCAL_ONLY, True), (CrossSite.PREFER_LOCAL, False)])
+def test_the_forecast_says_if_the_new_primary_would_have_no_standby_in_strict_mode(mode, waits):
+    strict = with_witnesses(ON._replace(synchronous_mode_strict=True, synchronous_cross_site=mode))
+    failover = judge.judge(reading(TWO_AND_WITNESSES, **strict)).failover
+    assert failover.candidates == ("b",) and ("commits would then wait" in failover.text) is waits

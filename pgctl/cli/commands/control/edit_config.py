@@ -18,7 +18,7 @@ from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
-from pgctl.model import config_owners, settings
+from pgctl.model import config_owners, settings, sync_eligibility
 from pgctl.model.cluster import Cluster
 from pgctl.model.config_owners import Change
 from pgctl.model.values import merge, parameter_names, postgresql_section
@@ -70,6 +70,15 @@ def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tup
     """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
     old = set(settings.errors(before))
     return tuple(error for error in settings.errors(after) if error not in old)
+
+
+def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
+    """Returns an error if the sites would leave the primary no standby in strict mode, unless they do so already."""
+    leader = cluster.leader_name
+    if leader is None or sync_eligibility.lack_by_site(cluster, leader):
+        return ()
+    lack = sync_eligibility.lack_by_site(cluster._replace(settings=settings.read(changed, cluster.settings)[0]), leader)
+    return (f"the primary {leader} {lack}",) if lack else ()
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
@@ -194,7 +203,7 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
         return context.print_output(render(cluster, changed, ParameterCheck((), {}), changed=False))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     checked = settings_operations.check_parameters(context, cluster, stored, changed)
-    errors = (*new_errors(stored, changed), *checked.rejected)
+    errors = (*new_errors(stored, changed), *_blocked_writes(cluster, changed), *checked.rejected)
     if not quiet and context.output_format is Format.PRETTY:
         context.print_message(diff(stored, changed).rstrip("\n"))
     if errors and not force:
