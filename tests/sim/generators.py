@@ -97,6 +97,8 @@ class Plan:
     """Whether `pgctl status` is taken and judged. That costs time, and changes nothing in the history."""
     sites: tuple[tuple[str, str], ...] = ()
     """Each of these members is in that site."""
+    cross_site: str = ""
+    """synchronous_cross_site, if it is set."""
     failover_on_crash: bool = False
     register_service: bool = False
     """The agents act as if clients found the primary through Consul's catalog."""
@@ -119,6 +121,7 @@ class Plan:
         return {
             **more,
             **({} if self.probes else {"host_silence_timeout": 0}),
+            **({"synchronous_cross_site": self.cross_site} if self.cross_site else {}),
             **modes.document(self.mode, self.ttl, self.count),
             "primary_start_timeout": self.primary_start_timeout,
             "failover_on_crash": self.failover_on_crash,

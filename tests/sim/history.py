@@ -117,6 +117,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
     world.record.beside = frozenset(plan.beside)
     world.record.nosync = frozenset(name for name, tag, _ in plan.tags if tag == "nosync")
     world.record.sites = dict(plan.sites)
+    world.record.cross_site = plan.cross_site
     world.record.register_service = plan.register_service
     world.voters = plan.voters
     nodes = {}

@@ -85,4 +85,5 @@ def _can_serve(world: World, cluster: Cluster, present: frozenset[str]) -> bool:
         return bool(able)
     enough_votes = len(present.intersection(sync.standbys)) > sync.quorum
     able = {name for name in able if sync.leads(name) or (sync.is_standby(name) and enough_votes)}
-    return any(not settings.synchronous_mode_strict or present - record.nosync - {name, *cluster.drains} for name in able)
+    standbys = present.difference(cluster.drains)
+    return any(not settings.synchronous_mode_strict or record.may_confirm(name, standbys) for name in able)

@@ -3,6 +3,7 @@
 Instants are the world's true time in seconds; positions are counts of log records. All members' clocks may be wrong.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from pgctl.model.events import Journal
@@ -406,6 +407,7 @@ class Record:
     """Modes whose settings are in force as well."""
     nosync: frozenset[str] = frozenset()
     sites: dict[str, str] = field(default_factory=dict)
+    cross_site: str = ""
     register_service: bool = False
     commits: dict[int, tuple[float, str]] = field(default_factory=dict)
     """Each commit's record, acknowledged or not → when and where it was written."""
@@ -415,3 +417,13 @@ class Record:
     @property
     def modes(self) -> frozenset[Mode]:
         return self.beside | {self.mode}
+
+    def may_confirm(self, primary: str | None, members: Iterable[str]) -> set[str]:
+        """Those of the members that their tags and their sites let be synchronous standbys of that primary."""
+        standbys = {*members} - self.nosync - {primary}
+        home = self.sites.get(primary)
+        if home and self.cross_site == "local_only":
+            return {name for name in standbys if self.sites.get(name) == home}
+        if home and self.cross_site == "remote_only":
+            return {name for name in standbys if self.sites.get(name, home) != home}
+        return standbys

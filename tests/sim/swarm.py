@@ -9,7 +9,7 @@ import random
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.sim import forecasts, generators, modes, procedure_plans
+from tests.sim import cross_site, forecasts, generators, modes, procedure_plans
 from tests.sim.generators import FIVE, LEADER, NAMES, OTHER, SYNCHRONOUS, WITNESS, Act, Plan
 from tests.sim.modes import EMPTIED, FREEZE, OPEN, SLOW_CHECKPOINT, SLOW_STORE, STALL, Mode
 
@@ -84,7 +84,7 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
         return procedure_plans.draw(seed, _any(random.Random(f"settings {seed}")) if seed % 3 else AS_SET_UP)
     if mode is Mode.SWARM:
         drawn = with_leader_alone(seed, draw(seed, more))
-        drawn = with_scheduled_restart(seed, busy(seed, in_sites(seed, drawn)))
+        drawn = with_scheduled_restart(seed, busy(seed, cross_site.with_mode(seed, in_sites(seed, drawn))))
         drawn = with_drains(seed, drawn)
         if has_operator and seed % 7 in (3, 5):
             drawn = procedure_plans.beside_faults(seed, drawn)

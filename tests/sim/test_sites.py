@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim import swarm
+from pgctl.model.settings import CrossSite
+from tests.sim import cross_site, swarm
 from tests.sim.generators import FIVE, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
@@ -66,3 +67,17 @@ def test_only_later_seeds_of_the_swarm_have_sites():
 def test_no_seed_with_sites_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.SWARM)
     assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.parametrize("mode", [Mode.SYNCHRONOUS, pytest.param(Mode.QUORUM, marks=pytest.mark.slow)])
+def test_with_local_only_a_failover_stays_in_the_site_and_a_switchover_may_leave_it(mode):
+    acts = (Act(5, "lose host", "a", 15), Act(35, "switchover", "c"))
+    outcome = run(1, replace(SPREAD, mode=mode, cross_site="local_only", acts=acts, after=5.0))
+    assert not outcome.violations, shorter(outcome)
+    assert primaries(outcome) in (["a", "b", "c"], ["a", "b", "d"])
+    assert outcome.record.end.sync.standbys in (("c",), ("d",))
+
+
+def test_the_swarm_draws_every_mode():
+    plans = (swarm.plan(cross_site.FIRST_SEED + seed, Mode.SWARM) for seed in range(100))
+    assert {plan.cross_site for plan in plans} == {"", *CrossSite}

@@ -59,20 +59,26 @@ def sync_is_full(record: Record) -> Seen:
     It lists none that streams from another standby.
 
     With sites it may leave out the primary's neighbours. Unless a fault has made a standby slow, the neighbours that it
-    lists are then too few to confirm a commit.
+    lists are then too few to confirm a commit. `synchronous_cross_site` may ask for other sites.
     """
     assert record.end is not None
-    others = {server.member for server in record.end.servers if not server.writable} - record.nosync
-    standbys = {server.member for server in record.end.servers if not server.writable}
-    others -= {server.member for server in record.end.servers if server.upstream in standbys}
-    wanted = most = min(len(others), record.count)
     sync = record.end.sync
+    standbys = {server.member for server in record.end.servers if not server.writable}
+    cascading = {server.member for server in record.end.servers if server.upstream in standbys}
+    others = record.may_confirm(sync.leader, standbys - cascading)
+    wanted = most = min(len(others), record.count)
     home = record.sites.get(sync.leader)
     remote = {name for name in others - record.nofailover if home and record.sites.get(name, home) != home}
+    local = {name for name in others - record.nofailover if home and record.sites.get(name) == home}
     if record.mode is Mode.QUORUM:
-        wanted, most = max(wanted, len(remote or others - record.nofailover)), len(others)
+        by_mode = {"": remote or others, "prefer_remote": remote, "prefer_local": local} if home else {}
+        first_choice = by_mode.get(record.cross_site, others) - record.nofailover
+        wanted, most = max(wanted, len(first_choice)), len(others)
     only_requests = all(event.order for event in record.events if isinstance(event, ActBegan))
-    if remote and only_requests and len(remote & {*sync.standbys}) <= sync.quorum:
+    wants_remote_copy = record.cross_site in ("", "remote_only", "prefer_remote")
+    if record.cross_site and not others.issuperset(sync.standbys):
+        yield f"/sync is {sync}, which {record.cross_site} rules out"
+    if remote and wants_remote_copy and only_requests and len(remote & {*sync.standbys}) <= sync.quorum:
         yield f"/sync is {sync}, so a commit may have no copy outside the site {home}"
     if not record.end.sync.active or not wanted <= len(record.end.sync.standbys) <= most:
         yield f"/sync is {record.end.sync}, {wanted} standbys were asked for"

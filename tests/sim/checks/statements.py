@@ -277,7 +277,8 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
         return False  # crashes have followed the primary, or have recurred, which is reported for minutes
     is_calm = not truth.is_paused and not is_reconfigured and _is_steady(truth) and all(truth.etcd.values())
     standbys = {name for name in truth.members if not _is_leader(truth, name)}
-    has_candidate = bool(standbys - record.nofailover - record.nosync)
+    leader = min(truth.members.keys() - standbys, default=None)
+    has_candidate = bool(record.may_confirm(leader, standbys) - record.nofailover)
     lacks_member = any(isinstance(act, ActBegan) and act.kind == "gone member" for act in record.events)
     are_sound = all(_stayed(truth, name, _is_sound, age) for name in truth.members)
     return is_open and is_calm and has_candidate and are_sound and not lacks_member

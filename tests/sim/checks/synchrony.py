@@ -115,10 +115,17 @@ def stalled_replaced(record: Record) -> Seen:
         if (
             stall.until > until
             and alone
+            and (not record.cross_site or _has_replacement(record, stall, members))
             and all(quiet.of(record, each, since, until, frozenset({STALL})) for each in members)
         ):
             went_on = any(since < at <= until for at, _, _ in record.acknowledged)
             yield HELD if went_on else f"commits wait for {stall.member} from {stall.at:.3f} to {until:.3f}"
+
+
+def _has_replacement(record: Record, stall: ActBegan, members: set[str]) -> bool:
+    """Whether the sites leave the primary another standby than the stalled one."""
+    primaries = [event.member for event in record.events if isinstance(event, WritesBegan) and event.at <= stall.at]
+    return bool(primaries and record.may_confirm(primaries[-1], members - {stall.member}))
 
 
 def taken_over(record: Record) -> Seen:
