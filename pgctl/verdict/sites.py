@@ -75,7 +75,7 @@ def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> Site
         obstacles.append("commits would wait, because synchronous_mode_strict is on and no standby would be left")
     if obstacles:
         return SiteLoss(site, False, False, f"the cluster does not survive its loss: {', and '.join(obstacles)}")
-    # The members of a DCS are known only if it is the etcd that `pgctl setup` runs.
+    # The sites of all servers of a DCS are known only if it is the etcd that `pgctl setup` runs.
     condition = "" if reading.votes else " if the DCS keeps its quorum"
     return SiteLoss(site, True, lossless, f"the cluster survives its loss{condition}: {result}")
 
@@ -84,6 +84,8 @@ def _of_etcd(reading: Reading, lost: Set[str]) -> Iterator[str]:
     left = sum(not vote.problem and vote.name not in lost for vote in reading.votes)
     if reading.votes and left <= len(reading.votes) // 2:
         yield f"etcd would have no quorum with {left} of its {len(reading.votes)} members"
+    elif shortfall := reading.quorum_without(*lost):  # servers of another DCS may run on the members' hosts
+        yield shortfall
 
 
 def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator[str]:

@@ -1,5 +1,7 @@
 """The verdict says for each site whether the cluster survives its loss."""
 
+from dataclasses import replace
+
 import pytest
 
 from pgctl.cli.output import formats
@@ -8,6 +10,7 @@ from pgctl.cli.views import verdict as verdict_view
 from pgctl.model.documents import tags
 from pgctl.model.settings import CrossSite, Settings, SyncMode
 from pgctl.model.sync import SyncState
+from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.verdict import judge, sites
 from tests.unit.agent import site as clusters
@@ -144,3 +147,12 @@ def test_the_forecast_says_if_the_new_primary_would_have_no_standby_in_strict_mo
     strict = with_witnesses(ON._replace(synchronous_mode_strict=True, synchronous_cross_site=mode))
     failover = judge.judge(reading(TWO_AND_WITNESSES, **strict)).failover
     assert failover.candidates == ("b",) and ("commits would then wait" in failover.text) is waits
+
+
+def test_the_servers_of_another_dcs_are_lost_with_the_hosts_that_they_share():
+    servers = tuple(DcsServer(f"server {name}", "", Health.UP, members=(name,)) for name in "abc")
+    found = sites.losses(replace(reading(TWO_AND_WITNESSES, standbys="c", etcd=""), dcs=DcsServers("Consul", servers)))
+    assert [loss.text for loss in found] == [
+        f"{DOES_NOT}Consul would lose its quorum: 1 of its 3 members would be left",
+        "the cluster survives its loss if the DCS keeps its quorum: a remains the leader",
+    ]
