@@ -41,6 +41,19 @@ def _has_nofailover_in_quorum(before: Before) -> bool:
     return is_quorum and any(member.tags.nofailover for member in before.cluster.members)
 
 
+def _has_sites(before: Before) -> bool:
+    return bool(before.file.text("site")) or any(member.site for member in before.cluster.members)
+
+
+def _lacks_cross_site(before: Before) -> bool:
+    settings = before.cluster.settings
+    return _has_sites(before) and settings.synchronous and settings.synchronous_cross_site is None
+
+
+def _puts_priority_before_site(before: Before) -> bool:
+    return _has_sites(before) and not before.cluster.settings.site_before_priority
+
+
 def _lacks_client_certificate(before: Before) -> bool:
     return before.file.text("restapi.verify_client") in ("optional", "required") and not before.file.text("ctl.certfile")
 
@@ -67,6 +80,12 @@ DIFFERENCES: tuple[tuple[Callable[[Before], object], str], ...] = (
      "primary_race_backoff delays an election only while the old primary still sends WAL."),
     (_has_nofailover_in_quorum,
      "Members with the tag nofailover count toward the quorum of a commit."),
+    (_lacks_cross_site,
+     "Synchronous standbys are chosen in other sites than the primary's, so commits may take longer. "
+     "To let sites play no part, set synchronous_cross_site to any."),
+    (_puts_priority_before_site,
+     "In a failover, a higher failover_priority counts before the primary's site. "
+     "To stay in that site, set failover_site_first to true."),
     (lambda before: before.file.text("log.dir"),
      "The file in log.dir is called pgctl.log instead of patroni.log. Adjust what ships, rotates or watches it."),
     (_is_unset("restapi.authentication.username"),

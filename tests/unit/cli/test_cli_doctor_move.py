@@ -15,6 +15,7 @@ from pgctl.verdict.reading import LocalAgent, LocalUnit, Reading
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 AGENT = LocalUnit(Unit("pgctl-agent", (("ExecStart", "pgctl-agent f"), ("User", "postgres")), True, True), is_own=True)
 OF_PATRONI = (("ExecStart", "patroni f"), ("User", "postgres"), ("Restart", "no"), ("TimeoutSec", "30"))
+IN_SITE = {"file": {"site": "east"}}
 REWINDS = {"postgresql": {"use_pg_rewind": True}}
 
 
@@ -42,6 +43,8 @@ def test_differences_are_listed_only_where_patroni_still_runs():
         ("whose rewind fails", {}, {"stored": {"postgresql": {"remove_data_directory_on_rewind_failure": False}}}),
         ("pgctl.log", {"file": {"log": {"dir": "/log"}}}, {"file": {}}),
         ("primary_race_backoff", {"stored": {"primary_race_backoff": 5}}, {}),
+        ("synchronous_cross_site", IN_SITE | {"stored": {"synchronous_mode": True}}, {"stored": {"synchronous_mode": True}}),
+        ("failover_site_first", IN_SITE, IN_SITE | {"stored": {"synchronous_cross_site": "any"}}),
         ("no login", {"file": {}}, {"file": {"restapi": {"authentication": {"username": "a"}}}}),
         ("client certificate", {"file": {"restapi": {"verify_client": "required"}}}, {"file": {}}),
         ("whenever it ends", {"file": {}, "units": (LocalUnit(Unit("patroni", OF_PATRONI), is_own=True),)}, {"file": {}}),
