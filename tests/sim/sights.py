@@ -48,11 +48,13 @@ def _of_member(node: Any) -> MemberSight:
     server = node.server
     tags = node.tags
     should_stream = not (tags.nostream or server.apply_delay)
+    leader = stored.holder(node.world.shared_store)
+    is_ruled_out = node.name != leader and not node.world.record.may_confirm(leader, (node.name,))
     return MemberSight(
         phase=server.phase,
         receives=_receives(node),
         should_stream=should_stream,
-        is_plain=should_stream and not (tags.nofailover or tags.nosync or tags.replicatefrom),
+        is_plain=should_stream and not (tags.nofailover or tags.nosync or tags.replicatefrom or is_ruled_out),
         runs_patroni=node.patroni is not None,
         is_well=node.listens and not node.frozen and node.reaches_dcs and not node.has_fault,
         starts=server.born,
