@@ -1,6 +1,7 @@
 """A bounded number of seeds for every run; any other range by hand: `make simulate SEEDS=... START=... MODE=...`."""
 
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -225,12 +226,14 @@ def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
 @pytest.mark.parametrize(("mode", "count"), [(Mode.SYNCHRONOUS, 2), (Mode.LOGICAL, 1)])
 def test_a_promotion_that_skips_the_claimed_number_is_not_foreign(mode, count) -> None:
     """The new primary loses its lease before it has written `/history`."""
-    acts = (
-        Act(20.501, "foreign timeline", "c", 24.637, other="b", number=30.0),
-        Act(89.327, "switchover", "c", 4.4, other="b", number=30.0),
-        Act(90.0, "end lease", "c", 1.79, other="c", number=30.0),
-    )
-    outcome = run(50136, Plan(30.0, "", acts, mode=mode, count=count, first="b"))
+    switchover = Act(89.327, "switchover", "c", 4.4, other="b", number=30.0)
+    acts = (Act(20.501, "foreign timeline", "c", 24.637, other="b", number=30.0), switchover)
+    plan = Plan(30.0, "", acts, mode=mode, count=count, first="b")
+    undisturbed = run(50136, plan).record.events
+    requested_at = next(event.at for event in undisturbed if isinstance(event, ActBegan) and event.kind == "switchover")
+    promoted_at = next(event.at for event in undisturbed if isinstance(event, WritesBegan) and event.how == "promoted")
+    lost = Act(switchover.at + promoted_at - requested_at + 0.001, "end lease", "c", 1.79, other="c", number=30.0)
+    outcome = run(50136, replace(plan, acts=(*acts, lost)))
     assert not outcome.violations, shorter(outcome)
 
 

@@ -33,7 +33,7 @@ from pgctl.ha.types.effects import (
     StartJob,
     WriteSync,
 )
-from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
+from pgctl.ha.types.jobs import Job, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
@@ -93,7 +93,15 @@ def take_over(view: ReadView) -> Plan:
     last_site = view.cluster.status.current_site
     if sites.differ(last_site, view.host.site):
         plan = reconcile.add(plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}")
-    return plan if view.cluster.member(view.me) else replace(plan, effects=(*reconcile.publish(view), *plan.effects))
+    published = () if view.cluster.member(view.me) else reconcile.publish(view)
+    return replace(plan, effects=(*_disarm_after_cancelled_promotion(view), *published, *plan.effects))
+
+
+def _disarm_after_cancelled_promotion(view: View) -> reconcile.Effects:
+    """The DCS may refuse the lock for longer than the lost lease lasts, and the fence would then stop this standby."""
+    ended = view.ended
+    was_cancelled = ended is not None and isinstance(ended.job, Promote) and not ended.ok and not ended.irrevocable
+    return reconcile.fence(view, armed=False) if was_cancelled else ()
 
 
 def _acquire_and_promote(view: ReadView) -> Plan:
