@@ -73,6 +73,12 @@ def test_overlapping_runs_of_cron_keep_an_unusable_value_from_the_primary_of_pat
     assert {each.member for each in events if isinstance(each, ChangeTried)} == {"b"}
 
 
+def test_standbys_get_a_lowered_limit_after_their_primary():
+    events = play(work(modes.LOWER_LIMIT, modes.PENDING, mode=Mode.ASYNCHRONOUS))
+    assert codes(events) == [("restart", 0)]
+    assert [each.member for each in events if isinstance(each, ChangeTried)] == ["a", "b", "c"]
+
+
 def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
     pending = Changes.pending
     monkeypatch.setattr(Changes, "failure", lambda changes: None)

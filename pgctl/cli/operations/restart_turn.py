@@ -214,7 +214,8 @@ class RestartServer(Step[Turn]):
         cluster = current(seen)
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        if restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
+        follows_leader = bool(restarts.waiting(member)) and any(each.was_leader for each in self.earlier)
+        if follows_leader or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             is_probably_delayed = may_be_delayed(seen, member.name)
             longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
@@ -261,18 +262,26 @@ class RestartServer(Step[Turn]):
         wait = seen.linger("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
         return wait or Turn(MemberResult(name, RequestOutcome.FAILED, text, sentence=sentence))
 
-    def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Turn:
+    def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Again | Turn:
         """Believes "nothing to do" once the member serves. Patroni says the same while another run starts its server."""
         name = self.member.name
         status = seen.answer(name)
         if restarts.serves(status):
-            return Turn.not_needed(name, answer.status)
+            return self._ask_again(seen) or Turn.not_needed(name, answer.status)
         text = states.predicate(status.state) if status.answered else status.why_unreachable
         longest = restarts.longest_start(seen.keys)
         may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
         if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):
             return wait
         return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
+
+    def _ask_again(self, seen: Observation) -> Again | Turn | None:
+        """Repeats the request while the restart is still pending. An earlier agent does not say that a limit waits."""
+        name = self.member.name
+        if self.options.version or name in self.later or not restarts.shrinking(current(seen).member(name)):
+            return None
+        wait = seen.linger("refusal", f"{name} has WAL to replay", restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait)
+        return Again(wait) if wait else Turn.skipped(name, "it refuses to restart for the lowered limits yet")
 
 
 def may_be_delayed(seen: Observation, name: str) -> bool:

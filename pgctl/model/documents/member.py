@@ -94,7 +94,7 @@ def to_mapping(member: Member) -> dict[str, object]:
         "proxy_url": member.proxy_url,
         "tags": dict(member.tags.published) or None,
         "pending_restart": member.pending_restart or None,
-        "pending_restart_reason": _write_reasons(member.pending_restart_reason) or None,
+        "pending_restart_reason": write_reasons(member.pending_restart_reason) or None,
         "xlog_location": member.xlog_location,
         "receive_lsn": member.receive_lsn,
         "replay_lsn": member.replay_lsn,
@@ -142,7 +142,7 @@ def _read_failure(value: object) -> FailedStart | None:
 
 
 def _write_failure(failure: FailedStart) -> dict[str, object]:
-    return {"parameters": _write_reasons(failure.parameters), "reason": failure.reason}
+    return {"parameters": write_reasons(failure.parameters), "reason": failure.reason}
 
 
 def _read_copy(value: object) -> SettingsCopy | None:
@@ -191,7 +191,7 @@ def read_reasons(value: object) -> tuple[PendingParameter, ...]:
     return tuple(reason.without_secrets() for reason in reasons)
 
 
-def _write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
+def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
     return {
         reason.name: {"old_value": reason.old, "new_value": reason.new} | ({"waits": True} if reason.waits else {})
         for reason in reasons

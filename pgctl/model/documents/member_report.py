@@ -253,10 +253,6 @@ def _read_promotion(raw: object) -> History | None:
     return history if history.lines else None
 
 
-def _write_reasons(changes: tuple[PendingParameter, ...]) -> object:
-    return {change.name: {"old_value": change.old, "new_value": change.new} for change in changes}
-
-
 def _write_restart(restart: ScheduledRestart) -> object:
     fields = member_document.write_restart(restart) or {}
     return {key: value for key, value in fields.items() if key != "postmaster_start_time"}
@@ -273,7 +269,7 @@ _FORMS: Mapping[object, _Form] = {
     WalEnd: _Form(_read_wal_end, lambda end: {"timeline": end.timeline, "location": end.lsn}),
     Lag: _Form(_read_lag, _write_lag),
     History: _Form(_read_promotion, lambda history: cluster_documents.write_promotion(history).get("last_promotion")),
-    tuple[PendingParameter, ...]: _Form(member_document.read_reasons, _write_reasons),
+    tuple[PendingParameter, ...]: _Form(member_document.read_reasons, member_document.write_reasons),
     ScheduledRestart: _Form(member_document.read_restart, _write_restart),
 }
 _NAME = _Form(lambda raw: None if raw is None else str(raw))

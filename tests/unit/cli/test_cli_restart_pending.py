@@ -105,6 +105,26 @@ def test_one_run_brings_every_limit_to_every_server(prod, while_waiting, more, t
     assert not any(prod.get(f"members/{name}")["pending_restart"] for name in "abc")
 
 
+def test_the_dry_run_has_the_standbys_follow_a_leader_that_lowers_a_limit(prod):
+    for name in "abc":
+        pend(prod, name, lowered() if name == "a" else lowered(waits=True))
+    result = prod.run("restart", "--pending", "--dry-run")
+    assert result.exit_code == 0 and "b will be restarted" in result.stdout, result.output
+
+
+def test_a_standby_that_refuses_while_its_limit_is_pending_is_asked_again(prod):
+    pend(prod, "b", lowered())
+    answers = [(503, "restart conditions are not satisfied"), DONE]
+
+    def restart(_):
+        if len(answers) == 1:
+            pend(prod, "b", {})
+        return answers.pop(0)
+
+    prod.agent("b").answers["POST", "/restart"] = restart
+    assert (prod.run(*CRON).exit_code, answers) == (0, [])
+
+
 def test_a_standby_is_not_restarted_for_a_limit_that_it_cannot_have(prod):
     order = record_order(prod)
     pend(prod, "a", lowered())
