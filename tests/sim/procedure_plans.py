@@ -91,7 +91,7 @@ def work(rng: random.Random, plan: Plan, at: float) -> list[Act]:
     how = rng.choice(("", "", "", modes.KILLED, modes.INTERRUPTED, modes.TWICE))
     if kind in modes.FOR_CRON and rng.random() < 0.5:
         how = modes.TWICE
-    if "--for" in kind and rng.random() < 0.5:
+    if "--for" in kind.split() and rng.random() < 0.5:
         how = modes.BACK_TO_PATRONI
     if how and kind in modes.COMMANDS:
         act = replace(act, other=how, number=round(rng.random() * rng.choice((0.3, 2.0, 6.0)), 2))

@@ -32,7 +32,7 @@ LONGEST_RUN = 900.0
 WATCHED_FOR = 5.0
 """For so many seconds after a host is switched off, the rest of the cluster is watched."""
 _HAVE_DRY_RUN = ("restart", "switchover", "failover", "reinit", "drain", "upgrade")
-_FIXES = (*_HAVE_DRY_RUN, "undrain", "start", "resume", "edit-config", "flush")
+_FIXES = (*_HAVE_DRY_RUN, "undrain", "start", "resume", "flush")
 """The other commands only show something, or need what is not simulated."""
 _PIECES_OF_ADVICE = 3
 """The operator follows at most so many in a row."""
@@ -290,10 +290,15 @@ def fixes_in(advice: str) -> list[tuple[str, ...]]:
         chain = re.search(r"`pgctl [^`]*`(, and then (run )?`pgctl [^`]*`)*", quoted)
         if chain is not None and not re.search(r"\b(if|until)\b", quoted[: chain.start()], re.IGNORECASE):
             commands = [tuple(shlex.split(each)) for each in re.findall(r"`([^`]*)`", chain[0])]
-            needs_editor = any(words[1] == "edit-config" and not {"-p", "-s"} & {*words} for words in commands)
-            if all(words[1] in _FIXES for words in commands) and not needs_editor:
+            if all(map(_is_simulated, commands)):
                 return commands
     return []
+
+
+def _is_simulated(words: Sequence[str]) -> bool:
+    if words[1] == "edit-config":
+        return "-s" in words or words[-1].partition("=")[0] in changes_model.DEFAULTS
+    return words[1] in _FIXES
 
 
 def _is_same(one: dict[str, str], other: dict[str, str]) -> bool:

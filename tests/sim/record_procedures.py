@@ -45,6 +45,8 @@ class Sight(NamedTuple):
     is_strict: bool = False
     is_standby_cluster: bool = False
     has_unusable_value: bool = False
+    is_change_spreading: bool = False
+    """A member has yet to notice a changed parameter."""
     loop_wait: float = 3.0
     ttl: float = 9.0
 

@@ -1,6 +1,7 @@
 """Looks at the true state of a cluster, and measures what it suffers while a command runs. It changes nothing."""
 
 from bisect import bisect_left
+from collections.abc import Mapping
 from itertools import pairwise
 from typing import Any
 
@@ -29,6 +30,7 @@ def look(world: World) -> Sight:
         for name, node in world.nodes.items()
     }
     parameters = config.postgresql.get("parameters") or {}
+    nodes = world.nodes.values()
     sight = Sight(
         leader,
         members,
@@ -37,7 +39,8 @@ def look(world: World) -> Sight:
         is_synchronous=config.synchronous,
         is_strict=config.synchronous and config.synchronous_mode_strict,
         is_standby_cluster=config.standby_cluster is not None,
-        has_unusable_value=parameters.get(changes_model.SIZE) == changes_model.UNUSABLE,
+        has_unusable_value=changes_model.UNUSABLE in parameters.values() or any(map(_knows_unusable_value, nodes)),
+        is_change_spreading=not all(_reports_changes(node, parameters) for node in nodes),
         loop_wait=config.loop_wait,
         ttl=config.ttl,
     )
@@ -69,6 +72,17 @@ def _reported_as_pending(node: Any) -> frozenset[str]:
     if not node.listens or (node.patroni and "pending_restart" not in node.patroni.status()):
         return frozenset()
     return frozenset(f"{each.name}={each.new}" for each in node.agent.shown.server.pending_restart)
+
+
+def _knows_unusable_value(node: Any) -> bool:
+    return node.server.changes.is_unusable or (node.listens and node.agent.shown.server.failed_start is not None)
+
+
+def _reports_changes(node: Any, parameters: Mapping[str, object]) -> bool:
+    """Returns whether the member has noticed each parameter that differs from the cluster's settings."""
+    wanted = {f"{name}={parameters.get(name, default)}" for name, default in changes_model.DEFAULTS.items()}
+    in_effect = {f"{name}={value}" for name, value in node.server.changes.in_effect.items()}
+    return wanted - in_effect == _reported_as_pending(node)
 
 
 def _receives(node: Any) -> bool:

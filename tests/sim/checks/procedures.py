@@ -80,7 +80,8 @@ def costs_as_announced(record: Record) -> Seen:
             continue
         for scope, effect in ran.effects.items():
             was_refused = ran.dry_run_code and not effect.announced  # and has become possible since
-            if effect.before.is_sound and not was_refused:
+            is_outdated = was_refused or ("--pending" in ran.words and effect.before.is_change_spreading)
+            if effect.before.is_sound and not is_outdated:
                 yield from (f"{ran} in {scope}: {excess}" for excess in _excesses(ran, effect))
                 yield HELD
 
@@ -198,7 +199,8 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
         member = after.members[name]
         if ran.procedure == "drain" and (not member.is_drained or member.is_synchronous or after.leader == name):
             yield f"the cluster still needs {name}"
-        if ran.procedure == "undrain" and (member.is_drained or not (member.receives or _need_not_stream(after, name))):
+        is_back = member.receives or _need_not_stream(after, name) or "--no-wait" in ran.words
+        if ran.procedure == "undrain" and (member.is_drained or not is_back):
             yield f"{name} is not in service"
     if ran.procedure in ("switchover", "failover") and after.leader == before.leader:
         yield f"{before.leader} is still the leader"
@@ -255,12 +257,19 @@ def succeeds_when_sound(record: Record) -> Seen:
             patience += _FOR_BALANCERS
         if ran.code not in (0, 1) or "stopped waiting" in ran.output or ran.idle > patience:
             yield f"{ran} waits for {ran.idle:.1f} s while nothing is done, and exits with {ran.code}: {_said(ran)}"
+        elif ran.code and _follows_reboot(record, ran, max(each.ttl for each in sights)):
+            continue
         elif ran.code and all(_is_possible(ran, each) for each in sights):
             yield f"{ran} exits with {ran.code}: {_said(ran)}"
         elif ran.code and ran.dry_run_code == 0 and not _others(record, ran):
             yield f"{ran} exits with {ran.code}, although its --dry-run said that it is possible: {_said(ran)}"
         else:
             yield HELD
+
+
+def _follows_reboot(record: Record, ran: Ran, ttl: float) -> bool:
+    """Returns whether a member has just booted. It may have yet to report, or to wait out a promise."""
+    return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in _all(record, Ran))
 
 
 def _said(ran: Ran) -> str:
