@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from pgctl.model.values.proxy import READ_CHECK
 from tests.unit.cli.agent_replies import DONE, hand_over
 from tests.unit.upgrade.cli.installations import installed
 
@@ -79,6 +80,31 @@ def upgrade(prod):
     return lambda: prod.member("b")
 
 
+def drained(prod, *, is_applied):
+    """b runs pgctl's agent, which has or has not applied a drain."""
+    prod.member("b", pgctl={"drained": is_applied})
+    prod.agent("b").answers["GET", "/patroni"][1].update(pgctl={"version": "1.0.0"})
+
+
+def drain(prod):
+    def answer(body):
+        if body["step"] == "begin" and not body.get("dry_run"):
+            prod.put("drains", {"b": {"until": 2**33}})
+        return 200, {"left": 0, "interrupted": 0, "holds_address": False, "balancers": []}
+
+    drained(prod, is_applied=False)
+    prod.agent("b").answers["POST", "/drain"] = answer
+    return lambda: drained(prod, is_applied=True)
+
+
+def undrain(prod):
+    prod.put("drains", {"b": {"until": 2**33, "complete": True}})
+    drained(prod, is_applied=True)
+    prod.agent("b").answers["POST", "/drain"] = lambda _: prod.put("drains", {}) or (200, "")
+    prod.agent("b").answers["GET", READ_CHECK] = (200, {})
+    return lambda: drained(prod, is_applied=False)
+
+
 PROCEDURES = {
     "restart b --force": (restart, "The server on b was restarted."),
     "restart --pending --force": (restart, "The server on b was restarted."),
@@ -87,6 +113,8 @@ PROCEDURES = {
     "switchover b --force": (change_of_leader, "The switchover of prod is complete: b is the leader."),
     "failover b --force": (change_of_leader, "The failover of prod is complete: b is the leader."),
     "reinit b --force --wait": (reinit, "b is reinitialized and streams."),
+    "drain b": (drain, "The cluster no longer needs its host."),
+    "undrain b": (undrain, "b of prod is no longer drained, and is in service."),
     "stop --force": (stop, "The server on c was stopped."),
     "start": (start, "The server on c was started."),
     "upgrade --force": (upgrade, "The server on b was restarted, and streams again."),
