@@ -6,7 +6,7 @@ from functools import cache
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.model import addresses
+from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
 from pgctl.primitives import net, resolver
 
@@ -58,7 +58,8 @@ def select(clusters: Sequence[Cluster], host: str, aliases: Aliases) -> OnHost:
     of_host = identify([host])
     of_host |= identify(name for names in places.values() if identify(names) & of_host for name in names)
     members = tuple(member for member, names in places.items() if identify(names) & of_host)
-    doubts = []
+    leaders = (MemberOfCluster(cluster.scope, cluster.leader_name) for cluster in clusters if cluster.leader_name)
+    doubts = [f"the leader {each.name} of {each.scope} has no known address" for each in leaders if each not in places]
     for member, names in places.items():
         if member in members:
             continue
@@ -70,15 +71,15 @@ def select(clusters: Sequence[Cluster], host: str, aliases: Aliases) -> OnHost:
 
 
 def _places(cluster: Cluster) -> dict[str, tuple[str, ...]]:
-    """Returns the hosts in the URLs of each member. That of a drained one is also known while it is down."""
+    """Returns the hosts in the URLs of each member. A drain's mark has one too, for the time when it is down."""
     places: dict[str, tuple[str, ...]] = {name: (drain.host,) for name, drain in cluster.drains.items() if drain.host}
-    for member in cluster.members:
+    for member in membership.with_silent(cluster):
         server = addresses.host_port(member.conn_url or "")
         agent = addresses.host_port(member.api_url or "")
         if agent is not None and agent[0] in ("localhost", *_OWN_NAME_ADDRESSES):
             agent = None  # that could be any host
         if hosts := tuple(place[0] for place in (server, agent) if place):
-            places[member.name] = hosts
+            places[member.name] = (*hosts, *places.get(member.name, ()))
     return places
 
 

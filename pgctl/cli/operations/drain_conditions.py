@@ -97,7 +97,10 @@ def address_untaken(name: str, reading: Reading) -> str | None:
 
 def still_absent(name: str, reading: Reading) -> str | None:
     """Returns what of the member's host is not back yet. A cluster that is down may need the member as it is."""
-    verdict = judge.judge(replace(reading, cluster=reading.picture.cluster._replace(drains={})))
+    cluster = reading.picture.cluster
+    # What a member reports of itself, such as a value with which it did not start, does not pass by waiting.
+    members = tuple(each._replace(problems=()) for each in cluster.members)
+    verdict = judge.judge(replace(reading, cluster=cluster._replace(members=members, drains={})))
     if verdict.level is judge.Level.DOWN or name == reading.last_leader:
         return None
     if not answers(reading, name):

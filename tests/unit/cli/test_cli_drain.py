@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from pgctl.cli import members_on_host
+from pgctl.cli.operations import drain_conditions
 from pgctl.cli.relayed_store import RelayedStore
 from pgctl.config.sections import CtlSection
 from pgctl.primitives import net, resolver
@@ -13,6 +14,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.rest.client import MemberClient
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import BUDGET
+from tests.unit.verdict.readings import healthy, read
 
 
 @pytest.mark.parametrize("words", [(), ("b", "c"), ("b", "--host", "b"), ("b", "--for", "0"), ("--host", "")])
@@ -60,8 +62,8 @@ def on_host(host, names, **clusters):
     def aliases(name):
         return frozenset([name]) if name[0].isdigit() else names.get(name) and frozenset(names[name])
 
-    read = [cluster(scope, *member.split("@")) for scope, member in clusters.items()]
-    members, doubts = members_on_host.select(read, host, aliases)
+    clusters = [cluster(scope, *member.split("@")) for scope, member in clusters.items()]
+    members, doubts = members_on_host.select(clusters, host, aliases)
     return [each.scope for each in members], doubts
 
 
@@ -111,3 +113,16 @@ def test_a_drain_shows_among_all_clusters_and_in_a_refusal(prod):
     assert "Drained: b." in prod.run("status", "--all", "-f", "tsv").stdout
     refusal = prod.run("switchover", "--candidate", "b", "--dry-run")
     assert refusal.exit_code == 1 and "b is drained" in refusal.stdout + refusal.stderr
+
+
+def test_a_leader_without_a_key_may_be_on_any_host():
+    cluster = site.cluster("b", leader="a")
+    assert members_on_host.select([cluster], "db1", lambda name: frozenset([name])).doubts == (
+        f"the leader a of {cluster.scope} has no known address",
+    )
+
+
+def test_undrain_does_not_wait_for_a_problem_that_the_member_has_anyway():
+    cluster = site.changed(healthy(), "b", problems=("the server did not start with huge_pages = on",))
+    assert drain_conditions.still_absent("b", read(cluster)) is None
+    assert drain_conditions.still_absent("b", read(cluster, lost="b")) == "b is unreachable"
