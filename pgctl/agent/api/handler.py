@@ -190,6 +190,8 @@ class RequestHandler:
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
         held = bool(balancer_state) and request.is_health_check and "wait" in request.query
+        if balancer_state and request.role_check:
+            self._services.role_checks.note_state(requester.address, request.role_check, self.clock.now(), balancer_state)
         if held:
             yield from self._held_checks.hold(request, balancer_state)
         if (name := request.for_member) and name != self._me:
@@ -232,7 +234,7 @@ class RequestHandler:
             return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
-        if request.role_check and not held:
+        if request.role_check and not balancer_state:
             self._services.role_checks.note(
                 requester.address, request.role_check, self.clock.now(), passed=found.status == 200
             )

@@ -1,6 +1,7 @@
 """Tracks the load balancers that have sent clients to this member, to know when they have stopped after a drain.
 
-A balancer does not say what it makes of an answer. Its checks can be counted, and so can the sessions that still arrive.
+HAProxy with `http-check send-state`, as pgctl's own proxies, says in each check what it believes. Of any other balancer the
+failed checks are counted, and the sessions that still arrive are watched.
 """
 
 import threading
@@ -21,6 +22,7 @@ class _Check(NamedTuple):
     intervals: tuple[float, ...] = ()
     refusals: int = 0
     """So many checks have failed since the last one that passed."""
+    has_said_up: bool = False
 
 
 class RoleChecks:
@@ -40,8 +42,19 @@ class RoleChecks:
                 self._checks[address, question] = _Check(now, intervals, 0 if passed else last.refusals + 1)
             elif passed:
                 self._checks[address, question] = _Check(now)
-            if len(self._checks) > _MOST_TRACKED:
-                del self._checks[next(iter(self._checks))]
+            self._limit()
+
+    def note_state(self, address: str, question: str, now: float, state: str) -> None:
+        """Records what HAProxy says of this member in a check, such as `UP 2/3` or `DOWN`."""
+        with self._lock:
+            self._checks.pop((address, question), None)
+            if state.startswith("UP"):
+                self._checks[address, question] = _Check(now, has_said_up=True)
+            self._limit()
+
+    def _limit(self) -> None:
+        if len(self._checks) > _MOST_TRACKED:
+            del self._checks[next(iter(self._checks))]
 
     def note_session(self, began_at: float) -> None:
         self._newest_session_at = max(began_at, self._newest_session_at or began_at)
@@ -52,6 +65,8 @@ class RoleChecks:
             return tuple(sorted({address for (address, _), check in self._checks.items() if self._may_send(check, now)}))
 
     def _may_send(self, check: _Check, now: float) -> bool:
+        if check.has_said_up:
+            return now - check.at <= LONGEST_INTERVAL
         interval = max(check.intervals, default=0.0)
         is_regular = len(check.intervals) >= 2 and now - check.at <= 2 * interval + 1
         sessions_arrive = self._newest_session_at is not None and self._newest_session_at >= check.at - interval

@@ -1040,3 +1040,9 @@ def test_a_drain_waits_only_for_the_checks_that_depend_on_the_role(timed: Site) 
         for _ in range(3):
             timed.send(b"GET " + path + b" HTTP/1.0\r\n\r\n")
         assert timed.services.role_checks.unconvinced(timed.services.clock.now()) == awaited
+
+
+def test_a_drain_waits_for_a_haproxy_that_says_its_state_until_that_is_no_longer_up(timed: Site) -> None:
+    for state, awaited in ((b"UP", ("127.0.0.1",)), (b"UP 2/3", ("127.0.0.1",)), (b"NOLB", ())):
+        timed.send(b"OPTIONS /replica?wait=0s HTTP/1.0\r\nX-Haproxy-Server-State: " + state + b"; name=a\r\n\r\n")
+        assert timed.services.role_checks.unconvinced(timed.services.clock.now()) == awaited
