@@ -16,7 +16,7 @@ from bench.peer.cluster import Cluster
 from bench.peer.table import Figure
 from pgctl.setup.configuration import REST_PORT
 
-_SETTLING = 10.0
+_SETTLING = 40.0
 _WATCHED = 120.0
 """Seconds in which a new cluster comes to rest, and for which it is watched then. Some work recurs only that often."""
 _REQUESTING = 3.0

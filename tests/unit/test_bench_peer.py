@@ -33,6 +33,11 @@ def test_a_cell_shows_all_that_is_known(cell, text):
     assert table.show(cell) == text
 
 
+def test_a_ratio_needs_both_figures():
+    assert table.ratio([Figure(0.6), None], [Figure(0.15)]) == 4
+    assert [table.ratio([Figure(1)], other) for other in ([], [None], [Figure(0)])] == [None] * 3
+
+
 def test_an_outage_that_has_not_ended_is_a_lower_bound():
     client = Client()
     client.commits += [Commit(0, 0, "db1", "early"), Commit(20, 1, "db1", "early")]
