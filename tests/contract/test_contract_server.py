@@ -899,10 +899,10 @@ def test_a_server_that_loses_its_data_while_it_is_queried_is_hung(alpha: Member,
     control = Path(alpha.section.data_dir) / "global" / "pg_control"
     read_state = queries.read_state
 
-    def without_pg_control(conn, deadline):
+    def without_pg_control(*arguments):
         with suppress(FileNotFoundError):
             control.rename(control.with_name("elsewhere"))
-        return read_state(conn, deadline)
+        return read_state(*arguments)
 
     monkeypatch.setattr(queries, "read_state", without_pg_control)
     state = alpha.look()

@@ -67,8 +67,8 @@ class Probe:
         self._receiver: int | None = None
         """The WAL receiver, if the last reading has found it streaming."""
         self._last: ServerState | None = None
-        self._epoch: object = None
-        """The `queries.epoch` of the last whole answer."""
+        self._row: Mapping[str, Any] | None = None
+        """The last whole answer."""
         self._seen: Postmaster | None = None
         """The last postmaster that was found."""
         self._awaited = "", Instant(0)
@@ -110,10 +110,11 @@ class Probe:
         Returns None if more than that may have changed, so that the whole state must be read.
         """
         session = self.session
-        if session is None or last.postmaster is None or last.phase is not Phase.PRIMARY or last.problem:
+        is_sound_primary = last.phase is Phase.PRIMARY and not last.problem
+        if session is None or self._row is None or last.postmaster is None or not is_sound_primary:
             return None
         row = queries.read_replication(session, deadline)
-        if queries.epoch(row) != self._epoch or not postmasters.serves(instance.pid_file, last.postmaster):
+        if queries.epoch(row) != queries.epoch(self._row) or not postmasters.serves(instance.pid_file, last.postmaster):
             return None
         return replace(
             last,
@@ -200,12 +201,12 @@ class Probe:
         for _ in range(2):
             try:
                 conn = self.connection(self._instance, deadline)
-                row = queries.read_state(conn, deadline)
+                row = queries.read_state(conn, self._row, deadline)
                 ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
                 subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
                 state = replace(self._state(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
                 self._last = holdups.with_replay(state, row, conn, deadline)
-                self._epoch = queries.epoch(row)
+                self._row = row
                 return self._last
             except (NoAnswer, SessionRefused) as error:
                 failure = error

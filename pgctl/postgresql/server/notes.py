@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from pgctl.model.history import History
 from pgctl.model.server import KeptData, KeptNames, Phase, ReplacedData, ServerState
-from pgctl.postgresql import files
+from pgctl.postgresql import files, listening
 from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
@@ -22,6 +22,8 @@ _GOOD_FOR = 60.0
 
 
 class Notes(NamedTuple):
+    port: int | None
+    """The port on which the server listens, if it runs."""
     settings: Mapping[str, object] | None
     settings_written_at: float | None
     last_promotion: History
@@ -48,7 +50,7 @@ class NotesReader:
         """Also records a running server's tablespaces. Raises ServerError and PermissionError."""
         if server.phase not in (Phase.PRIMARY, Phase.STANDBY):
             self._notes = None
-            return self._read_files(instance)
+            return self._read_files(instance, server)
         now = instance.clock.now()
         stamp = instance.data_dir, server.postmaster, files.stamp(self._watched)
         if stamp != self._stamp:
@@ -59,13 +61,14 @@ class NotesReader:
         if self._notes is None or not is_current or self._notes.kept_data or self._notes.replaced_data:
             self._watched = _paths_to_watch(instance.data_dir)
             outside.note(instance.data_dir)
-            self._notes = self._read_files(instance)
+            self._notes = self._read_files(instance, server)
             self._read_at = now
         return self._notes
 
-    def _read_files(self, instance: Instance) -> Notes:
+    def _read_files(self, instance: Instance, server: ServerState) -> Notes:
         data_dir = instance.data_dir
         return Notes(
+            port=listening.read(instance).port if server.running else None,
             settings=settings_copy.read(data_dir),
             settings_written_at=settings_copy.written_at(data_dir),
             last_promotion=dcs_copies.read_promotion(data_dir),

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgctl.model.server import LastBackup, Phase, Postmaster, ServerState
-from pgctl.postgresql import files, listening
+from pgctl.postgresql import files
 from pgctl.postgresql.config import last_run
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
@@ -70,7 +70,7 @@ class StateReader:
         notes = self._notes.read(instance, found)
         state = replace(
             found,
-            port=listening.read(instance).port if found.running else None,
+            port=notes.port,
             can_rewind=found.can_rewind and not notes.is_marked_to_set_aside,
             rejected_parameters=own.rejected,
             start_error=own.start_error if found.running else "",

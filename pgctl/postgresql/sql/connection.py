@@ -401,13 +401,17 @@ class Connection:
             raise ServerError("a query returned no row")
         return rows[0]
 
-    def prepared_row(self, name: str, sql: str, deadline: Instant) -> Row:
-        """As `row`, for a statement that recurs in this session. The server plans it only once, and keeps it as `name`."""
+    def prepared_row(self, name: str, sql: str, parameters: Sequence[object], deadline: Instant) -> Row:
+        """As `row`, for a statement that recurs in this session. The server keeps it as `name`, with its plan.
+
+        Its parameters are written as $1, $2 and so on.
+        """
         if name not in self._prepared:
             with accepting(_PREPARED_ALREADY):  # a timeout may have hit the last attempt after its work was done
                 self.rows(f"PREPARE {name} AS {sql}", None, deadline)
             self._prepared.add(name)
-        return self.row(f"EXECUTE {name}", None, deadline)
+        arguments = f"({', '.join('%s' for _ in parameters)})" if parameters else ""
+        return self.row(f"EXECUTE {name}{arguments}", parameters, deadline)
 
     def send_in_stream(self, command: str, message: bytes, deadline: Instant) -> None:
         """Starts streaming replication, sends one message, and closes the connection. The server reads the message first.

@@ -99,7 +99,7 @@ SELECT json_build_object(
   'pending', (SELECT json_agg(json_build_array(name, current_setting(name), (
                        SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1),
                        setting) ORDER BY name)
-              FROM pg_settings s WHERE {_PENDING})
+              FROM pg_settings s WHERE pg_conf_load_time()::text <> $1 AND {_PENDING})
 )
 {_FROM_CONTROL}
 """
@@ -151,15 +151,20 @@ def positions(state: Mapping[str, Any]) -> Positions:
     )
 
 
-def read_state(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
-    """The server's state, by the names in `_LOOK`. Raises ServerError."""
-    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _LOOK, deadline)[0]
+def read_state(conn: connection.Connection, last: Mapping[str, Any] | None, deadline: Instant) -> Mapping[str, Any]:
+    """The server's state, by the names in `_LOOK`. Raises ServerError.
+
+    Reading pg_settings takes longer than all the rest. If no restart was pending in the `last` result, only a reload can
+    change that.
+    """
+    settled_at = last["reloaded"] if last is not None and not last["pending"] else ""
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _LOOK, (settled_at,), deadline)[0]
     return state
 
 
 def read_replication(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
     """The server's positions and walsenders, by the names in `_LOOK_AT_REPLICATION`. Raises ServerError."""
-    state: Mapping[str, Any] = conn.prepared_row("pgctl_replication", _LOOK_AT_REPLICATION, deadline)[0]
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_replication", _LOOK_AT_REPLICATION, (), deadline)[0]
     return state
 
 
