@@ -45,11 +45,11 @@ def better_host(cluster: Cluster, voters: Sequence[EtcdStatus]) -> str | None:
 def place(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, object], clock: Clock) -> None:
     """Moves etcd's leader if there is a better host. If that fails, the next call tries again."""
     with suppress(StoreUnreachable, OutcomeUnknown):
-        members = {each.name: each for each in etcd.list()}
-        leader_id = etcd.leader_id()
-        leader = next((each for each in members.values() if each.id == leader_id), None)
+        leader = etcd.leader()
         if leader is None or not _need(cluster, leader.name):
             return
+        members = {each.name: each for each in etcd.list()}
+        leader = members.get(leader.name, leader)  # its address may have changed
         target = better_host(cluster, etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
         if target in members:
             with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as there:

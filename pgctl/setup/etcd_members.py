@@ -60,6 +60,7 @@ class EtcdMembers:
         access = etcd_options.read_options("etcd3", options)
         self._client = Etcd3Client(replace(access, learn_members=False), clock)
         self._options = options
+        self._leader: EtcdMember | None = None
         self._each: MemberClient | None = None
 
     def list(self) -> tuple[EtcdMember, ...]:
@@ -101,9 +102,12 @@ class EtcdMembers:
             lambda: member.id not in {each.id for each in self.list()},
         )
 
-    def leader_id(self) -> str:
-        """The id of etcd's leader; empty if there is none."""
-        return str(self._call("/maintenance/status", {}, repeatable=True).get("leader", ""))
+    def leader(self) -> EtcdMember | None:
+        """Returns etcd's leader, if there is one. It reads the list of members only after a change of leader."""
+        leader_id = str(self._call("/maintenance/status", {}, repeatable=True).get("leader", ""))
+        if self._leader is None or self._leader.id != leader_id or not self._leader.name:
+            self._leader = next((each for each in self.list() if each.id == leader_id), None)
+        return self._leader
 
     def hand_over(self, member: EtcdMember) -> None:
         """Makes that member etcd's leader. Only the present leader takes this request."""

@@ -101,7 +101,7 @@ def hand_over(one, member):
             with suppress(PgctlError):
                 members.hand_over(member)
             with suppress(StoreUnreachable):
-                return members.leader_id() == member.id
+                return (leader := members.leader()) and leader.id == member.id
 
         services.wait_for(moved, what=f"{member.name} to be etcd's leader")
 

@@ -47,6 +47,11 @@ class DatabaseTrials:
         skipped_last = sorted(local.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
         return tuple(skipped_last)[:_MOST_PUBLISHED]
 
+    @property
+    def may_skip_a_round(self) -> bool:
+        """Returns whether all databases have passed, and half as many rounds would still visit each in time."""
+        return not self.untried and not self._of_databases and len(self._tried_at) <= _ROUNDS_FOR_ALL // 2
+
     def request_all(self, now: float) -> None:
         """Has the next round visit every database."""
         self._are_all_requested = True

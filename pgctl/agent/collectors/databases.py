@@ -29,6 +29,8 @@ _BEFORE_SWITCHOVER = 120.0
 _CATALOGS_GOOD_FOR = 0.5
 """Seconds for which a primary's catalogs are not read again for a request."""
 _WITHIN = 10.0
+_WHILE_SOUND = 120.0
+"""Seconds between two rounds while nothing is wrong or unknown, and so few databases exist that each still gets its turn."""
 _MOST_PAGES = 10
 _MOST_TABLES = 3
 
@@ -72,7 +74,7 @@ class Databases(Collector):
             self._query(partial(self._read_catalogs, view))
             self._catalogs_read_at = clock.now()
 
-    def collect(self, view: View, trigger: Trigger) -> None:
+    def collect(self, view: View, trigger: Trigger) -> float | None:
         instance = self._services.server.configured()
         if trigger is Trigger.FULL_REQUEST or _occasion(view) != self._all_tried_for:
             self._all_tried_for = _occasion(view)
@@ -86,6 +88,11 @@ class Databases(Collector):
         self._counted = None
         self._query(partial(self._read_server, view), _WITHIN)
         self._verify_pages(view, instance)
+        return _WHILE_SOUND if self._is_sound(view) and self._trials.may_skip_a_round else None
+
+    def _is_sound(self, view: View) -> bool:
+        """Returns whether the server has answered this round, has no damaged page, and could start again."""
+        return self._counted is not None and not self._damaged and not view.server.start_error
 
     def _read_server(self, view: View, conn: Connection, deadline: Instant) -> None:
         self._read_catalogs(view, conn, deadline)

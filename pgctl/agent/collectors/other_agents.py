@@ -18,7 +18,7 @@ class OtherAgents(Collector):
     """A failure counts from its second time in a row. Without the DCS it is unknown who should answer."""
 
     name = "other agents"
-    every = 12.0
+    every = 30.0
     delay = 0.0
 
     def __init__(self, services: SharedServices) -> None:
@@ -29,7 +29,16 @@ class OtherAgents(Collector):
     def condition(self, view: View) -> object:
         return view.cluster is not None
 
-    def collect(self, view: View, _trigger: Trigger) -> float | None:
+    def collect(self, view: View, trigger: Trigger) -> float | None:
+        """For a request, a new failure is tried again at once. One that is known is tried every few seconds anyway."""
+        is_request = trigger is not Trigger.SCHEDULE
+        if not (is_request and self._failing_since):
+            self._try_all(view)
+            if is_request and self._failing_since:
+                self._try_all(view)
+        return SOON if self._failing_since else None
+
+    def _try_all(self, view: View) -> None:
         now = self._services.clock.now()
         others = [member for member in view.cluster.members if member.name != view.me] if view.cluster else []
         calls = [ApiCall(each.name, each.api_url, path=schema.LIVENESS, is_poll=True) for each in others if each.api_url]
@@ -43,4 +52,3 @@ class OtherAgents(Collector):
         self._failing_since = {call: self._failing_since.get(call, now) for call in problems}
         uptime = round(now - self._started_at)
         self._publish(view, MemberReport(unreached_agents=unreached if view.cluster else None, agent_uptime_s=uptime))
-        return SOON if problems else None

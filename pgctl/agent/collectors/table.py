@@ -27,6 +27,7 @@ def tasks(services: SharedServices) -> list[Task]:
     subscriptions = Subscriptions(services)
     databases = Databases(services, files, subscriptions)
     hazard = OwnHazard(services)
+    other_agents = OtherAgents(services)
     # Each of these may use what those before it have observed.
     with_trials = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
     repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
@@ -44,6 +45,8 @@ def tasks(services: SharedServices) -> list[Task]:
         try:
             for each in with_trials:
                 each.run_for_request(trigger)
+            if not is_routine:
+                other_agents.run_for_request(trigger)
         finally:
             repeated_at[trigger] = services.clock.now()
             published.collected.put("request", Part(MemberReport(trials_under_way=False)))
@@ -51,4 +54,4 @@ def tasks(services: SharedServices) -> list[Task]:
     published.renew_observations = renew
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations
-    return [each.task for each in (updates, proxies, subscriptions, OtherAgents(services), *with_trials)]
+    return [each.task for each in (updates, proxies, subscriptions, other_agents, *with_trials)]

@@ -93,7 +93,7 @@ class HostWatch:
             self._close(file)
 
     def turn(self) -> None:
-        """Sends the probes that are due, judges, and waits for an answer or the next probe."""
+        """Sends the probes that are due, judges, and waits until there is more to send or to judge."""
         watch, now = self._watch, self._clock.now()
         kept = {name: host for name, host in self._hosts.items() if host.places == watch.hosts.get(name)}
         self._hosts = {name: kept.get(name) or _Host(places) for name, places in watch.hosts.items()}
@@ -103,8 +103,10 @@ class HostWatch:
                 self._send(host, now, calm=not host.answered or host.unanswered > 2 * watch.silent_after)
         self._note_silence(watch)
         self._note_isolation(watch)
-        due = min((host.due for host in self._hosts.values()), default=now + HASTY)
-        self._collect(max(0.0, due - self._clock.now()))
+        is_answered = True
+        while is_answered:  # while no host is silent, an answer leaves nothing to judge
+            due = min((host.due for host in self._hosts.values()), default=now + HASTY)
+            is_answered = self._collect(max(0.0, due - self._clock.now())) and not self.silent
 
     def _resolve(self, host: _Host, now: Instant) -> None:
         """Looks names up beside the probes, which DNS must not delay."""
@@ -131,12 +133,15 @@ class HostWatch:
         if (error := probe.connect_ex(address)) != errno.EINPROGRESS:
             self._end(probe.fileno(), error)
 
-    def _collect(self, longest: float) -> None:
-        for file, _ in self._poll.poll(longest * 1000):
+    def _collect(self, longest: float) -> bool:
+        """Waits for the end of a probe, and returns whether one came in time."""
+        ended = self._poll.poll(longest * 1000)
+        for file, _ in ended:
             self._end(file, self._probes[file].socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
         now = self._clock.now()
         for file in [file for file, probe in self._probes.items() if now - probe.sent > _ANSWER_WITHIN]:
             self._close(file)
+        return bool(ended)
 
     def _end(self, file: int, error: int) -> None:
         _, host, address, sent = self._close(file)

@@ -27,6 +27,7 @@ _TROUBLE_EVERY = 5.0
 _PROXIES_EVERY = 5.0
 _UNTIL_RENEWED = Backoff(5.0, 5.0)
 _OF_ETCD = ("store", "store-alarm", "vote")
+_VOTES_EVERY = 60.0
 _VOTES_WITHIN = Seconds(2.0)
 _VOTES_GOOD_FOR = 1.0
 
@@ -46,7 +47,9 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.has_own_etcd = True
         services.published_state.renew_votes = care.renew_votes
-        yield Task("etcd members", care.read_votes, _TROUBLE_EVERY, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD)
+        yield Task(
+            "etcd members", care.read_votes, _TROUBLE_EVERY, _members_with_keys, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD
+        )
         yield Task(
             "etcd leader",
             care.place_etcd_leader,
@@ -59,6 +62,11 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 
 def _is_leader(view: View) -> bool:
     return view.cluster is not None and view.cluster.leader_name == view.me
+
+
+def _members_with_keys(view: View) -> object:
+    """Returns a value that changes when a host is lost or returns, as its member of etcd then does too."""
+    return ([member.name for member in view.cluster.members] if view.cluster else None,)
 
 
 def _setting_of_clock(view: View) -> object:
@@ -83,7 +91,7 @@ class HostCare:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
         votes = self._poll_votes()
         admission.name_etcd_hosts(self._own(), votes)
-        return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _EVERY
+        return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _VOTES_EVERY
 
     def renew_votes(self) -> None:
         """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""

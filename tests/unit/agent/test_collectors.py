@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.collectors import table
-from pgctl.agent.collectors.collector import Collector
+from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.agent.shared.observations import Part
@@ -153,18 +153,19 @@ def test_an_agent_is_unreached_from_its_second_failure_until_it_answers():
     collector = OtherAgents(services)
     whole = site.cluster("a", "b", "c", leader="a")
 
-    def unreached(*closed, cluster=whole):
+    def unreached(*closed, cluster=whole, trigger=Trigger.SCHEDULE):
         services.client.call_all = lambda calls, budget: [
             CallResult(call, None if call.name in closed else Response(503, {}, b"")) for call in calls
         ]
         published.set_view(replace(published.last_view, cluster=cluster))
-        collector.run_for_request()
+        collector.run_for_request(trigger)
         agents = published.observations.unreached_agents
         return None if agents is None else [each.name for each in agents]
 
     assert [unreached("c"), unreached("c"), unreached(), unreached("c")] == [[], ["c"], [], []]
     assert unreached("c", cluster=site.cluster("a", "b", leader="a")) == []
     assert unreached("c", cluster=None) is None
+    assert unreached("c", trigger=Trigger.FULL_REQUEST) == ["c"]
 
 
 @pytest.mark.parametrize(

@@ -60,6 +60,19 @@ def test_failing_databases_stay_within_the_budget_and_starve_no_others(server):
     assert max(map(len, rounds)) == 10 and not server.runner.untried
 
 
+@pytest.mark.parametrize(
+    ("count", "busy", "broken", "may_skip"),
+    [(25, (), (), True), (26, (), (), False), (2, NAMES, (), False), (2, (), NAMES, False)],
+)
+def test_only_a_few_sound_databases_may_skip_a_round(server, count, busy, broken, may_skip):
+    server.busy = busy
+    server.broken = broken
+    server.visited = []
+    server.runner.request_all(0)
+    server.runner.try_databases(server.instance, NAMES[:count], None)
+    assert server.runner.may_skip_a_round is may_skip
+
+
 def test_all_are_tried_on_request_and_else_once_in_fifty_rounds(server):
     server.runner.request_all(0)
     assert server.round() == list(NAMES)
