@@ -39,20 +39,24 @@ def phase_from_files(instance: Instance) -> Phase:
 
     A new cluster counts as starting until it has its roles, as it could refuse the agent's login before.
     """
+    return _phase_and_postmaster(instance)[0]
+
+
+def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]:
     try:
         if files.is_empty(instance.data_dir):
-            return Phase.EMPTY
+            return Phase.EMPTY, None
         if not (instance.data_dir / files.PG_CONTROL).is_file():
-            return Phase.UNREADABLE
+            return Phase.UNREADABLE, None
     except OSError:
-        return Phase.UNREADABLE
+        return Phase.UNREADABLE, None
     pid_file = postmasters.read_pid_file(instance.pid_file)
-    if pid_file is None or postmasters.verify(instance, pid_file) is None:
-        return Phase.DOWN
+    if pid_file is None or (postmaster := postmasters.verify(instance, pid_file)) is None:
+        return Phase.DOWN, None
     if pid_file.status == "ready" and not files.unfinished(instance.data_dir).exists():
         recovering = any((instance.data_dir / f"{kind}.signal").exists() for kind in ("standby", "recovery"))
-        return Phase.STANDBY if recovering else Phase.PRIMARY
-    return Phase.STOPPING if pid_file.status == "stopping" else Phase.STARTING
+        return (Phase.STANDBY if recovering else Phase.PRIMARY), postmaster
+    return (Phase.STOPPING if pid_file.status == "stopping" else Phase.STARTING), postmaster
 
 
 class Probe:
@@ -88,7 +92,7 @@ class Probe:
     def _read(self, deadline: Instant) -> ServerState:
         instance = self._instance
         try:
-            phase = phase_from_files(self._instance)
+            phase, postmaster = _phase_and_postmaster(instance)
             if phase is Phase.EMPTY:
                 section, methods = instance.options.section, instance.options.create_replica_methods
                 return ServerState(
@@ -96,10 +100,9 @@ class Probe:
                 )
             if phase is Phase.UNREADABLE:
                 return ServerState(phase, problem=self._unreadable())
-            postmaster = postmasters.find(self._instance)
             self._seen = postmaster or self._seen
             if postmaster is None or phase in _NOT_UP:
-                return self._not_up(phase if postmaster else Phase.DOWN, postmaster)
+                return self._not_up(phase, postmaster)
             return self._up(postmaster, deadline)
         except ServerError as error:
             return ServerState(Phase.UNREADABLE, problem=str(error))
