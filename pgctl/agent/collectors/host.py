@@ -15,7 +15,7 @@ class Updates(Collector):
     """Observes what a package update has replaced. A request for the member's details runs it too."""
 
     name = "updates"
-    every = 30.0
+    every = 60.0
 
     def condition(self, view: View) -> object:
         return (view.server.postmaster,)
@@ -33,7 +33,7 @@ class ConfigurationFiles(Collector):
     """Observes changes by hand, which may be overwritten soon, and whether the server could start again."""
 
     name = "next start"
-    every = 10.0
+    every = 30.0
     needs_server = True
 
     def __init__(self, services: SharedServices) -> None:

@@ -19,7 +19,7 @@ from pgctl.setup.proxy import standing
 
 log = logging.getLogger(__name__)
 
-_EVERY = 30.0
+_EVERY = 60.0
 """Seconds between two checks of this host."""
 _REPAIR_EVERY = 120.0
 _TROUBLE_EVERY = 5.0
@@ -27,7 +27,6 @@ _TROUBLE_EVERY = 5.0
 _PROXIES_EVERY = 5.0
 _UNTIL_RENEWED = Backoff(5.0, 5.0)
 _OF_ETCD = ("store", "store-alarm", "vote")
-_VOTES_EVERY = 60.0
 _VOTES_WITHIN = Seconds(2.0)
 _VOTES_GOOD_FOR = 1.0
 
@@ -91,7 +90,7 @@ class HostCare:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
         votes = self._poll_votes()
         admission.name_etcd_hosts(self._own(), votes)
-        return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _VOTES_EVERY
+        return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _EVERY
 
     def renew_votes(self) -> None:
         """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""
