@@ -4,8 +4,9 @@ Two programs share a host if they have a name or an address in common. What all 
 apart: a cluster on one machine does not claim to survive the loss of that machine.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from pgctl.model import addresses, membership
 from pgctl.model.cluster import Cluster
@@ -19,17 +20,20 @@ _THIS_HOST = "this host"
 """Stands for all addresses of the caller's host, whose own name may resolve to a loopback address."""
 
 
-def locate(dcs: DcsServers, cluster: Cluster) -> DcsServers:
-    """Returns the servers, each with the members on its host. It may ask DNS."""
+def locator(dcs: DcsServers) -> Callable[[Cluster], DcsServers]:
+    """Returns a function that gives the servers, each with a cluster's members on its host. Both may ask DNS."""
+    return partial(_locate, dcs, [_identify(server.hosts) for server in dcs.servers])
+
+
+def _locate(dcs: DcsServers, marks_of_servers: Sequence[frozenset[str]], cluster: Cluster) -> DcsServers:
     if not dcs.servers:
         return dcs
     known = {str(member.name): _identify(_hosts(member)) for member in membership.with_silent(cluster)}
     with_address = [marks for marks in known.values() if marks]
     of_all = frozenset.intersection(*with_address) if with_address else frozenset()
     located = []
-    for server in dcs.servers:
-        marks = _identify(server.hosts) - of_all
-        members = tuple(name for name in sorted(known) if name == server.name or known[name] & marks)
+    for server, marks in zip(dcs.servers, marks_of_servers, strict=True):
+        members = tuple(name for name in sorted(known) if name == server.name or (known[name] & marks) - of_all)
         located.append(server._replace(members=members))
     return dcs._replace(servers=tuple(located))
 

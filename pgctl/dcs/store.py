@@ -22,6 +22,7 @@ from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 
@@ -74,9 +75,24 @@ COMPARISON_FAILED = Rejected("what was read has changed since")
 """A key is not at the revision that was expected."""
 
 
+_LEAST_PATIENCE = 0.5
+_MOST_PATIENCE = 1.5
+
+
 def held_by(name: str) -> Rejected:
     """Why the leader key could not be acquired."""
     return Rejected(f"leader is held by {name}")
+
+
+def patience_for_server(end: Instant, clock: Clock) -> Seconds:
+    """Returns how long a server may take to show its health, which is what a lost host costs.
+
+    Raises StoreUnreachable if so little time is left that a sound server might seem lost.
+    """
+    left = end - clock.now()
+    if left < _LEAST_PATIENCE:
+        raise StoreUnreachable("no time was left to ask the servers of the DCS")
+    return Seconds(min(left, _MOST_PATIENCE))
 
 
 class ReadingComparison:

@@ -14,6 +14,7 @@ import pytest
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
+from pgctl.model.values.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.net import Http, Tls, json_body
@@ -131,6 +132,7 @@ def test_a_certificate_with_a_name_is_refused_in_etcds_own_words(tmp_path: Path,
         wait_for(lambda: answers(unnamed), what="etcd")
         ask_for_passwords(node, Tls(**options))
         assert answers(unnamed)
+        assert [server.health for server in unnamed.servers(budget=SOON).servers] == [Health.UP]
         client_cert, client_key = authority.issue("named", "/CN=somebody")
         named = opened(url=node.url, cacert=authority.cacert, cert=client_cert, key=client_key, **ROOT)
         with pytest.raises(StoreUnreachable, match="CommonName of client") as caught:

@@ -13,7 +13,7 @@ _EVERY = 120.0
 _FIRST_AFTER = 10.0
 """Seconds for which a DCS that has just come back is left to the cycles."""
 _GOOD_FOR = 1.5
-_WITHIN = Seconds(1.5)
+_WITHIN = Seconds(2.0)
 
 
 def tasks(services: SharedServices) -> list[Task]:
@@ -25,7 +25,7 @@ def tasks(services: SharedServices) -> list[Task]:
 
     def poll() -> None:
         if (cluster := published.last_view.cluster) is not None:
-            published.dcs = placement.locate(services.store.servers(budget=_WITHIN), cluster)
+            published.dcs = placement.locator(services.store.servers(budget=_WITHIN))(cluster)
             published.votes_at = services.clock.now()
 
     def renew() -> None:

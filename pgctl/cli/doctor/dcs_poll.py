@@ -5,22 +5,25 @@ from typing import NamedTuple
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
+from pgctl.dcs import placement
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.cluster import Cluster
 from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives import threads
 from pgctl.primitives.units import Instant
 
-_WITHIN = 1.5
-"""Seconds. A lost host costs that much."""
+_WITHIN = 3.0
+_TO_CONNECT = 3.0
+"""Seconds that a new connection gets besides, because it may begin with a lost server."""
 
 
 class DcsPoll(NamedTuple):
-    """`votes` and `dcs` are as in a `Reading`."""
+    """`servers_for` returns the field `dcs` of a cluster's `Reading`."""
 
     at: Instant
+    servers_for: Callable[[Cluster], DcsServers]
     votes: tuple[EtcdStatus, ...] = ()
-    dcs: DcsServers = NOT_REPLICATED
 
 
 def of_cluster(context: CommandContext, scope: str, within: float = _WITHIN) -> DcsPoll:
@@ -32,25 +35,27 @@ def for_all(context: CommandContext, within: float = _WITHIN) -> Callable[[], Dc
 
     def poll() -> DcsPoll:
         with context.open_namespace() as store:
-            return _poll(context, ClusterStore(store, ""), within)
+            return _poll(context, ClusterStore(store, ""), within + _TO_CONNECT)
 
     return threads.once(poll)
 
 
 def skip() -> DcsPoll:
     """Takes the place of a poll, for a caller that shows no forecast."""
-    return DcsPoll(Instant(0), dcs=DcsServers(unknown="this command does not ask"))
+    return DcsPoll(Instant(0), placement.locator(DcsServers(unknown="this command does not ask")))
 
 
 def _poll(context: CommandContext, store: ClusterStore, within: float) -> DcsPoll:
+    votes: tuple[EtcdStatus, ...] = ()
+    age = 0.0
     if context.relayed_store is not None:
         reading = context.relayed_store.poll_servers(context.budget())
-        at = Instant(context.clock.now() - reading.etcd_age)
-        return DcsPoll(at, reading.etcd_members) if reading.etcd_members else DcsPoll(at, dcs=reading.dcs)
-    if not context.own_etcd:
-        dcs = store.servers(budget=context.budget(min(within, _WITHIN)))
-        return DcsPoll(context.clock.now(), dcs=dcs)
-    votes, _ = own_hosts.read_etcd_members(context)
-    return DcsPoll(
-        context.clock.now(), votes, NOT_REPLICATED if votes else DcsServers(unknown="etcd did not list its members")
-    )
+        votes = reading.etcd_members
+        age = reading.etcd_age
+        dcs = reading.dcs
+    elif context.own_etcd:
+        votes, _ = own_hosts.read_etcd_members(context)
+        dcs = DcsServers(unknown="etcd did not list its members")
+    else:
+        dcs = store.servers(budget=context.budget(within))
+    return DcsPoll(Instant(context.clock.now() - age), placement.locator(NOT_REPLICATED if votes else dcs), votes)

@@ -10,7 +10,6 @@ from pgctl.cli.doctor import dcs_poll
 from pgctl.cli.doctor.dcs_poll import DcsPoll
 from pgctl.cli.fleet import Entry, Unread
 from pgctl.cli.views import without_store
-from pgctl.dcs import placement
 from pgctl.model import membership
 from pgctl.model import picture as pictures
 from pgctl.model.cluster import Cluster
@@ -104,7 +103,7 @@ def with_answers(
         poll.votes,
         servers,
         votes_age=age,
-        dcs=placement.locate(poll.dcs, cluster),
+        dcs=poll.servers_for(cluster),
     )
 
 

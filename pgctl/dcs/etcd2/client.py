@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 
 import etcd
 
-from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls
+from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls, store
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
@@ -158,7 +158,9 @@ class Etcd2Client:
 
         listed = rows(fields(load(self._endpoints.until_answered(ask, end, repeatable=True))).get("members"))
         members = [etcd_health.listed_member(str(row.get("id")), row) for row in listed]
-        return etcd_health.poll(members, self._endpoints.urls, self._access, self._http, Seconds(end - self._clock.now()))
+        return etcd_health.poll(
+            members, self._endpoints.urls, self._access, self._http, store.patience_for_server(end, self._clock)
+        )
 
     def distrust(self, url: str) -> None:
         """Asks this server last from now on."""

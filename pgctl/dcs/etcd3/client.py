@@ -10,7 +10,7 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from pgctl.dcs import etcd_health, etcd_options, etcd_tls
+from pgctl.dcs import etcd_health, etcd_options, etcd_tls, store
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
@@ -90,7 +90,9 @@ class Etcd3Client:
         """Returns the members that vote, with their health. Raises StoreUnreachable."""
         listed = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
         voters = [etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in listed if not row.get("isLearner")]
-        return etcd_health.poll(voters, self._endpoints.urls, self._access, self._http, Seconds(end - self._clock.now()))
+        return etcd_health.poll(
+            voters, self._endpoints.urls, self._access, self._http, store.patience_for_server(end, self._clock)
+        )
 
     def confirmed(self, member: str | None = None) -> Instant:
         """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from pgctl.dcs import placement
+from pgctl.dcs import placement, store
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.model import addresses
 from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
@@ -51,7 +51,7 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
         address = addresses.join(*configured[0])
         return DcsServers(PRODUCT, (DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured)),))
     places = _client_addresses(voters, configured)
-    ask = partial(_ask, _tls(options), Seconds(max(0.05, end - clock.now())))
+    ask = partial(_ask, _tls(options), store.patience_for_server(end, clock))
     answers = dict(threads.as_completed(ask, set(places.values()), "zookeeper server", most=len(places) + 1))
     return judge(voters, {voter: (place, answers[place]) for voter, place in places.items()})
 
@@ -97,10 +97,10 @@ def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer
     for voter in voters:
         if voter in answers:
             place, answer = answers[voter]
-            servers.append(DcsServer(voter.name, addresses.join(*place), *_health(answer, can_ask), (voter.host,)))
+            servers.append(DcsServer(voter.host, addresses.join(*place), *_health(answer, can_ask), (voter.host,)))
         else:
             why = f"zookeeper.hosts does not name {voter.host}"
-            servers.append(DcsServer(voter.name, voter.host, Health.UNCHECKED, why, (voter.host,)))
+            servers.append(DcsServer(voter.host, voter.host, Health.UNCHECKED, why, (voter.host,)))
     return DcsServers(PRODUCT, tuple(servers))
 
 

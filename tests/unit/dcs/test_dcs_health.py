@@ -68,7 +68,7 @@ def test_a_server_is_on_the_host_of_the_members_with_its_address_or_name(hosts_o
     cluster = Cluster("prod", members=tuple(Member(name, conn_url=f"postgres://{host}:5432") for name, host in named))
     name, *hosts = server
     dcs = DcsServers("etcd", (DcsServer(name, "", Health.UP, hosts=tuple(hosts)),))
-    assert placement.locate(dcs, cluster).servers[0].members == members
+    assert placement.locator(dcs)(cluster).servers[0].members == members
 
 
 def test_an_agent_passes_the_servers_on_and_an_earlier_one_leaves_them_unknown():
