@@ -19,6 +19,8 @@ def document(text: str, version: str) -> str:
     """Returns a member's key, its status, or the key `status`."""
     unknown = _UNKNOWN_FIELDS | _LATER_FIELDS if version == OLD else _UNKNOWN_FIELDS
     fields = {name: value for name, value in json.loads(text).items() if name not in unknown}
+    for change in (fields.get("pending_restart_reason") or {}).values():
+        change.pop("waits", None)
     if "scheduled_restart" in fields:
         restart = fields["scheduled_restart"]
         fields["scheduled_restart"] = {name: value for name, value in restart.items() if name not in ("by", "stage")}
