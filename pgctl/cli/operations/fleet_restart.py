@@ -165,7 +165,7 @@ class FleetRestart:
             return seen.linger("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending(cluster):
             return seen
-        return restart_forecast.await_streams(seen) or rolling_restart.await_late_standbys(seen, self._options) or seen
+        return restart_forecast.await_streams(seen) or rolling_restart.await_late_members(seen, self._options) or seen
 
     def _restart(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
         """Restarts the members, and waits until the cluster serves. Only then may the next cluster follow."""

@@ -150,22 +150,28 @@ class RollingRestart:
         return _verified(runner.seen, turns) if self.options.pending else [each.result for each in turns]
 
 
-def await_late_standbys(seen: Observation, options: RestartOptions) -> Wait | None:
-    """Waits one cycle if a change of the cluster's settings is pending only on the leader, beside standbys of Patroni.
+def await_late_members(seen: Observation, options: RestartOptions) -> Wait | None:
+    """Waits one cycle for a member of Patroni that should go first, and may not have read the changed settings yet.
 
-    Each of them reads the settings in a cycle of its own. Until it has, it looks like one that runs with the change.
+    Each reads them in a cycle of its own. Until it has, it looks like one that runs with the change.
     """
     cluster = current(seen)
-    leader = cluster.leader_member
-    if leader is None or options.leader_only or options.scheduled_at or not restarts.awaits_shared_change(cluster, leader):
+    if cluster.leader_member is None or options.leader_only or options.scheduled_at or seen.restarted:
         return None
+    first = _first_to_restart(cluster, cluster.leader_member)
+    late = [each.name for each in first if seen.answer(each.name).patroni and not each.pending_restart]
+    if not late:
+        return None
+    reason = f"{late[0]} may not have read the settings yet"
+    return seen.linger("settings", reason, cluster.settings.loop_wait + _RELOAD_WITHIN)
+
+
+def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
+    """Returns the members that must have a change before those on which it is pending."""
     standbys = [each for each in cluster.members if each.name != leader.name]
-    late = [each.name for each in standbys if seen.answer(each.name).patroni and not each.pending_restart]
-    if not late or any(map(restarts.changes, standbys)) or seen.restarted:
-        return None
-    return seen.linger(
-        "settings", f"{late[0]} may not have read the settings yet", cluster.settings.loop_wait + _RELOAD_WITHIN
-    )
+    if restarts.awaits_shared_change(cluster, leader):
+        return [] if any(map(restarts.changes, standbys)) else standbys
+    return [leader] if any(restarts.waiting(each) and restarts.is_due(cluster, each) for each in standbys) else []
 
 
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:

@@ -126,6 +126,16 @@ def test_a_standby_that_notices_a_change_later_than_the_leader_still_tries_it_fi
     assert (prod.run(*words).exit_code, order) == (0, ["c", "a"])
 
 
+def test_a_leader_that_notices_a_lowered_limit_later_than_its_standby_still_goes_first(prod, while_waiting):
+    order = record_order(prod)
+    prod.member(
+        "b", pending_restart=True, pending_restart_reason={"max_connections": LOWERED["max_connections"] | {"waits": True}}
+    )
+    while_waiting(lambda: prod.member("a", "primary", pending_restart=True, pending_restart_reason=LOWERED))
+    while_waiting(lambda: prod.member("b", pending_restart=True, pending_restart_reason=LOWERED))
+    assert (prod.run(*CRON).exit_code, order) == (0, ["a", "b"])
+
+
 def test_a_second_turn_is_announced(prod):
     Patroni(prod, {})
     assert "b will be restarted once more if a limit" in prod.run("restart", "--dry-run").stdout

@@ -109,7 +109,7 @@ def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, 
     rolling_restart.check_no_failure(plan.before, plan.members, wanted)
     may_mail = is_unattended and plan.members and wanted.scheduled_at is None
     wait = restart_forecast.await_streams(seen) if may_mail else None
-    return wait or rolling_restart.await_late_standbys(seen, wanted) or plan
+    return wait or rolling_restart.await_late_members(seen, wanted) or plan
 
 
 def _restart_fleet(
