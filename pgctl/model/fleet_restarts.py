@@ -4,7 +4,6 @@ A run stops at a server that does not start again. That alone would let the next
 cluster and try the same value on the next. So a failed cluster holds back all others that wait for one of its changes.
 """
 
-import shlex
 from collections.abc import Iterable
 
 from pgctl.model import agent_advice, membership, restarts, states
@@ -21,7 +20,7 @@ def outage(cluster: Cluster) -> str | None:
     """Returns why the cluster has no working leader, or None if it has one or that is being restarted."""
     leader = cluster.leader_member
     if cluster.leader_name is None and not cluster.members:
-        remove = f"pgctl remove {shlex.quote(cluster.scope)}"
+        remove = f"pgctl remove {restarts.shell_word(cluster.scope)}"
         return f"there is no leader, and no member. If it is retired, `{remove}` deletes its keys"
     if leader is None:
         return f"{cluster.leader_name} is unreachable" if cluster.leader_name else "there is no leader"

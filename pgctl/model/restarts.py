@@ -77,7 +77,7 @@ def _former(parameter: PendingParameter) -> str:
     return "FORMER_VALUE" if quoting.has_placeholder(parameter.old) else parameter.old or "null"
 
 
-def _quoted(word: str) -> str:
+def shell_word(word: str) -> str:
     """The word for a shell."""
     return word if re.fullmatch(r"[\w=,./-]+", word) else "'" + word.replace("'", "'\\''") + "'"
 
