@@ -79,6 +79,12 @@ def test_standbys_get_a_lowered_limit_after_their_primary():
     assert [each.member for each in events if isinstance(each, ChangeTried)] == ["a", "b", "c"]
 
 
+def test_a_member_whose_host_was_off_during_its_drain_becomes_synchronous_again():
+    """If it counted as slow, the standby that may not be promoted would stay the synchronous one for minutes."""
+    plan = busy_plan(Act(1, "pgctl drain MEMBER", "b", 8.0), first="a", tags=(("c", "nofailover", True),), after=0.0)
+    assert codes(play(plan, seed=2)) == [("drain", 0), ("undrain", 0)]
+
+
 def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
     pending = Changes.pending
     monkeypatch.setattr(Changes, "failure", lambda changes: None)

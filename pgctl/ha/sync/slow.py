@@ -64,7 +64,10 @@ def observe(view: View) -> Confirmations:
     awaited = _unconfirmed(view, previous.awaited, server.lsn)
     slow_before = {name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < REMEMBERED}
     slow_now = dict.fromkeys(_overdue(view, awaited), view.now)
-    return Confirmations(awaited, slow_before | slow_now, unflushed, stalled)
+    # The host of a drained member may be switched off, which says nothing about its disk once it is back.
+    drained = view.cluster.drains if view.cluster is not None else {}
+    slow_at = {name: found_at for name, found_at in (slow_before | slow_now).items() if name not in drained}
+    return Confirmations(awaited, slow_at, unflushed, stalled)
 
 
 def _unflushed(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
