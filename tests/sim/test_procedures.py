@@ -36,6 +36,11 @@ def test_the_records_that_violate_an_invariant_are_made_from_sound_ones(invarian
     assert results(record(*A_LEADS, *SOUND_EVENTS[invariant]))[invariant] is Result.YES
 
 
+@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 60))])
+def test_no_seed_breaks_an_invariant(seed):
+    play(swarm.plan(seed, Mode.PROCEDURES), seed)
+
+
 def test_the_plans_have_every_shape_and_every_kind_of_work():
     plans = [swarm.plan(seed, Mode.PROCEDURES) for seed in range(100)]
     assert {tag for plan in plans for _, tag, _ in plan.tags} >= {"nostream", "replicatefrom", "nofailover"}
