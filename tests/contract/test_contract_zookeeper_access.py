@@ -13,7 +13,9 @@ from pgctl.config import dcs_url
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Store
+from pgctl.primitives import net
 from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.net import Tls
 from pgctl.primitives.units import Seconds
 from tests.contract import services_zookeeper
 from tests.contract.certificates import Authority
@@ -96,6 +98,12 @@ def tls_store(secured: Secured) -> Iterator[Open]:
             return stack.enter_context(closing(factory.open_store(StoreSection("zookeeper", given, "lab", "prod"), CLOCK)))
 
         yield open_store
+
+
+def test_a_server_says_its_mode_with_tls_too(secured: Secured) -> None:
+    assert b"Mode: standalone" in net.read_reply(
+        "127.0.0.1", secured.port, b"srvr", Tls(**secured.authority.client()), Seconds(60)
+    )
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # kazoo leaves the socket to the collector

@@ -13,6 +13,8 @@ from pgctl.cli import fleet as fleet_reader
 from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.cli.operations import outcome
 from pgctl.cli.program import cli
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
 from pgctl.rest.client import MemberClient
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, interrupt
 
@@ -233,6 +235,15 @@ def test_a_long_survey_reads_the_keys_again(fleet, monkeypatch):
 
 
 # --- status and list ---
+
+
+def test_status_asks_the_dcs_for_its_servers_once_for_all_clusters(fleet, monkeypatch):
+    polls = []
+    lost = DcsServer("e3", "e3:2379", Health.DOWN, "it is so")
+    dcs = DcsServers("etcd", (DcsServer("e1", "", Health.UP), DcsServer("e2", "", Health.UP), lost))
+    monkeypatch.setattr(ClusterStore, "servers", lambda self, budget: polls.append(budget) or dcs)
+    summaries = [each["summary"] for each in document(fleet[0], "status", "--all")]
+    assert len(polls) == 1 and len(summaries) == 3 and all("etcd on e3 is down" in each for each in summaries)
 
 
 def test_status_has_the_verdict_of_each_cluster_and_the_worst_first(fleet):
