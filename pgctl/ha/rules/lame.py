@@ -1,7 +1,7 @@
 """This member holds the leader lock, and its server does not run: the cluster accepts no writes.
 
 After a crash the agent starts the server again. If that does not help [in
-time](../reference/availability.md#a-primary-that-crashes), another member takes over. In a switchover the leader lock
+time](../reference/failover.md#a-primary-that-crashes), another member takes over. In a switchover the leader lock
 goes to a member that has all WAL. Before that, a guard releases the leader lock if the data here cannot serve the cluster.
 """
 
