@@ -63,7 +63,7 @@ def remedy(cluster: Cluster, failure: FailedStart) -> str:
     shared = [each for each in failure.parameters if each.name in stored or not each.new]
     own = [each.name for each in failure.parameters if each not in shared]
     words = [word for each in shared for word in ("-p", f"{each.name}={_former(each)}")]
-    ways = [f"with `{' '.join(map(_quoted, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
+    ways = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
     ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
     return f"take it back {', and '.join(ways)}"
 
