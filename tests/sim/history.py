@@ -207,7 +207,8 @@ class Watchers:
         self._world.note(FailsafeSet(self._world.now, self._world.named_in_failsafe()))
 
     def _configured(self) -> None:
-        self._world.note(ConfigSet(self._world.now, stored.paused(self._world.shared_store)))
+        shared_store = self._world.shared_store
+        self._world.note(ConfigSet(self._world.now, stored.paused(shared_store), stored.strict(shared_store)))
 
     def _request_changed(self) -> None:
         shared_store = self._world.shared_store

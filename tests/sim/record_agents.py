@@ -166,6 +166,8 @@ class ConfigSet:
 
     at: float
     paused: bool
+    strict: bool | None = None
+    """What it says of synchronous_mode_strict, if anything."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,6 +43,11 @@ def paused(shared_store: SharedStore) -> bool:
     return config.get("pause") is True
 
 
+def strict(shared_store: SharedStore) -> object:
+    config = cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}") or {}
+    return config.get("synchronous_mode_strict")
+
+
 def read_settings(shared_store: SharedStore) -> settings.Settings:
     return settings.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
 

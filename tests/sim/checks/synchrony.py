@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from pgctl.model.sync import SyncState
 from tests.sim import sync_names_model
@@ -9,7 +10,7 @@ from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
 from tests.sim.modes import OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Event, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import AgentBegan
+from tests.sim.record_agents import AgentBegan, ConfigSet
 from tests.sim.sync_names_model import SyncNames
 
 
@@ -98,8 +99,10 @@ def overlapping(record: Record) -> Seen:
 
 
 def strict_never_alone(record: Record) -> Seen:
-    """Strict: a primary that holds the key never runs with no names at all."""
-    for event, now, state in states(record):
+    """Strict: a primary that holds the key never runs with no names at all, until an operator turns the mode off."""
+    turned_off = (each.at for each in record.events if isinstance(each, ConfigSet) and each.strict is False)
+    until = min(turned_off, default=float("inf"))
+    for event, now, state in takewhile(lambda each: each[0].at < until, states(record)):
         for primary in now.guarded & {now.holder}:
             alone = not state.of(primary or "").names
             yield f"at {event.at:.3f} {primary} would confirm commits alone" if alone else HELD
