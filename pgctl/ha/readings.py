@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from pgctl.ha import early_loss, vacancy
+from pgctl.ha import early_loss, reset_guard, vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, crash_recovery, failsafe, giving_way, preferred, serving, switchover, vote
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries

@@ -6,6 +6,7 @@ server can accept writes, and disarmed only when it cannot. The leader lock is r
 
 from dataclasses import replace
 
+from pgctl.ha import reset_guard
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
@@ -13,7 +14,7 @@ from pgctl.ha.failover import awaited, candidates, catch_up, failsafe, giving_wa
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries

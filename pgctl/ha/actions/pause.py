@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from pgctl.ha import reset_guard
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
@@ -12,7 +13,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, switchover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence, reset_guard
+from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan

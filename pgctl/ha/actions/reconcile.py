@@ -5,13 +5,13 @@ Each step compares the present state with the desired one, and does nothing if t
 
 from dataclasses import replace
 
-from pgctl.ha import emptied_dcs, irreversible
+from pgctl.ha import emptied_dcs, irreversible, reset_guard
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.failover import failsafe, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, reset_guard
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
