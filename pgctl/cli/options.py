@@ -178,8 +178,13 @@ def is_for_fleet(everything: bool, patterns: Sequence[str], names: Sequence[str]
 
 
 def force(command: F) -> F:
-    """`--force`, which overrides checks in some commands, and `--yes`, which never does."""
-    return click.option("--force", is_flag=True, help="Do not ask for confirmation.")(yes(command))
+    """`--force` and `--yes`, for a command in which both only skip the question."""
+    return force_with("Do not ask for confirmation.")(command)
+
+
+def force_with(meaning: str) -> Callable[[F], F]:
+    """`--force` with its own help text, and `--yes`, which never overrides a check."""
+    return lambda command: click.option("--force", is_flag=True, help=meaning)(yes(command))
 
 
 def role(default: str | None = "any", **more: Any) -> Callable[[F], F]:

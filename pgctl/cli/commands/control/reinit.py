@@ -80,7 +80,7 @@ class Reinitialization(Step[list[MemberResult]]):
 
 @options.command("reinit")
 @options.cluster_and_members
-@options.force
+@options.force_with("Do not ask, and cancel what the member's agent is doing now.")
 @click.option("--from-leader", is_flag=True, help="Clone from the leader, even if another member has the tag clonefrom.")
 @click.option(
     "--accept-data-loss", is_flag=True, help="Do not wait for evidence that another member has this member's commits."
@@ -99,8 +99,7 @@ def reinit(
     """Replace a member's data by a new clone.
 
     Use it for a standby that can no longer follow the leader. If the disk has space for both, the present data are kept
-    until the clone works. A clone that cannot fit is refused. --force does not ask, and also cancels what the member's
-    agent is doing now.
+    until the clone works. A clone that cannot fit is refused.
 
     The command returns once the work has begun. With --wait it ends when the member streams and commits work.
     """

@@ -38,7 +38,7 @@ from pgctl.rest import schema
 @click.option("--insist", is_flag=True, help="Restart although a server has failed to start with the pending settings.")
 @click.option("--timeout", metavar="SECONDS", help="How long a server may take to start.")
 @options.dry_run
-@options.force
+@options.force_with("Do not ask. With --scheduled, also replace a restart that is already scheduled.")
 @click.option("-v", "--verbose", is_flag=True, help="With --pending and --force or --yes: print successful restarts, too.")
 def restart(
     context: CommandContext,

@@ -65,7 +65,7 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 @options.cluster
 @click.option("--allow-hazard", is_flag=True, help="Accept a leader with a hazard, such as a missing locale or library.")
 @options.dry_run
-@options.force
+@options.force_with("Do not ask. Without a pair, also skip the checks for split brain, missing WAL and hazards.")
 def promote_cluster(
     context: CommandContext, cluster: str | None, allow_hazard: bool, dry_run: bool, force: bool
 ) -> ExitCode:
@@ -73,8 +73,7 @@ def promote_cluster(
 
     In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
     answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
-    WAL that is missing here, or if the leader here has a hazard; --force skips these checks. It ends when commits work
-    and the standbys stream.
+    WAL that is missing here, or if the leader here has a hazard. It ends when commits work and the standbys stream.
     """
     return run(
         context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force, allow_hazard=allow_hazard, dry_run=dry_run

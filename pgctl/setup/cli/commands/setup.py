@@ -63,7 +63,7 @@ def _origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @click.option(
     "--fast-failover/--no-fast-failover",
     default=None,
-    help="Replace a lost primary within two seconds. A network outage of that length then causes a failover too.",
+    help="Replace a lost primary before its lease has ended. A network outage of two seconds can then cause a failover.",
 )
 @_origin_options
 @hosts.etcd
