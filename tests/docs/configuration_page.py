@@ -40,6 +40,9 @@ _OF_A_ROLE = {
     "password": "the password of this role",
     "previous_password": "the previous password, which the agent also tries while this key is set",
 }
+_OF_LIBPQ = f"""\
+Each role in `postgresql.authentication` also takes these options of libpq, with variables such as `PGCTL_SUPERUSER_SSLMODE`:
+`{"`, `".join(table.ROLE_OPTIONS)}`."""
 
 
 def meanings() -> dict[str, str]:
@@ -56,7 +59,9 @@ def _rows(keys: list[ConfigKey], known: dict[str, str]) -> Iterator[str]:
     yield from ("| key | value | variable | meaning |", "|---|---|---|---|")
     for key in keys:
         parent, _, name = key.place.rpartition(".")
-        inherited = "as in libpq" if name in table.ROLE_OPTIONS else _OF_A_ROLE.get(name) or known.get(parent, "")
+        if name in table.ROLE_OPTIONS and name not in _OF_A_ROLE and parent.startswith("postgresql.authentication."):
+            continue
+        inherited = _OF_A_ROLE.get(name) or known.get(parent, "")
         meaning = f"ignored: {key.ignored}" if key.ignored else known.get(key.place) or inherited
         assert meaning, f"explain {key.place} in sample.yaml"
         yield f"| `{key.place}` | {key.shape} | {f'`PGCTL_{key.variable}`' if key.variable else ''} | {meaning} |"
@@ -76,6 +81,7 @@ def page() -> str:
             stores += [f"| `{name}` | `{'`, `'.join(supported)}` |"] if name != "exhibitor" else []
         elif name != "citus":
             lines += [f"## `{name}`" if name else "## The member", "", *_rows(keys, known), ""]
+            lines += [_OF_LIBPQ, ""] if name == "postgresql" else []
     tags = (f"| `{place}` | {meaning} |" for place, meaning in known.items() if place.startswith("tags."))
     lines += [
         "## `tags`",

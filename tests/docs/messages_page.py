@@ -7,7 +7,7 @@ from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.cli.output.messages import wrap_line
 from pgctl.model import event_text, leader_change
 from pgctl.model.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
-from pgctl.verdict import checks
+from pgctl.verdict import checks, judge
 from pgctl.verdict.finding import Finding
 from tests.docs.finding_examples import EXAMPLES
 from tests.docs.rule_pages import GENERATED
@@ -128,7 +128,8 @@ _FINDINGS = """
 
 A finding says what is wrong now. `pgctl doctor` prints it as below: the problem, what PostgreSQL `said` about it, the
 evidence that was `seen`, the `risk`, and what to `do`. `pgctl status` and the alerts leave out the evidence and the risk.
-[Monitoring](monitoring.md#findings) has the condition and the impact of each check.
+Each check is listed with its [impact](monitoring.md#the-verdict), the most urgent first. Some checks have
+[thresholds](monitoring.md#findings).
 """
 
 
@@ -139,8 +140,15 @@ def page() -> str:
     lines.append(_FINDINGS)
     for check in check_ids():
         blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.lines_of(each)) for each in findings(check))
-        lines += [f"### {check}", "", "```text", "\n".join(blocks).rstrip(), "```", ""]
+        lines += [f"### {check}", "", _impact(check), "", "```text", "\n".join(blocks).rstrip(), "```", ""]
     return "\n".join(lines)
+
+
+def _impact(check_id: str) -> str:
+    of_verdict = checks.merged(check for each in judge.extensions() for check in each.checks)
+    impacts = {check.impact for check in of_verdict if check.id == check_id}
+    named = " or ".join(each for each in checks.Impact if each in impacts)
+    return f"Impact: {named}." if named else "Only `doctor` makes this check."
 
 
 def check_ids() -> list[str]:

@@ -27,6 +27,25 @@ the last three on the server's command line, so that `ALTER SYSTEM` cannot chang
 
 | parameter | default | accepted |
 |---|---|---|"""
+_FORMER = {
+    "maximum_delay_on_syncnode": "0",
+    "failover_catchup_timeout": "0",
+    "primary_probe_timeout": "0",
+    "prewarm_timeout": "0",
+    "analyze_after_promotion": "false",
+    "host_silence_timeout": "0",
+    "maximum_backup_age": "0",
+    "pooler_reset": "off",
+    "pooler_refusal": "off",
+    "read_port_lag_check": "off",
+    "read_port_affinity": "off",
+}
+"""The values that bring back the behaviour from before a setting existed."""
+_NOTES = {
+    "primary_start_timeout": "it also limits a crash recovery that is preferred to a failover which would lose a slot",
+    "member_slots_ttl": "with 0 a standby also keeps no extra WAL for a rewind of the primary",
+    "notify": "`format: json` sends the same body to every receiver",
+}
 OTHERS = """\
 | `wal_retrieve_retry_interval` | 1s | any. With Patroni's 5s, a reconnecting standby delays synchronous commits |
 | `lc_messages` | C, unless you give `initdb` a locale | any. With Patroni the default is the host's locale |
@@ -42,12 +61,17 @@ def page() -> str:
         if row.name in settings.NEW_WITH_SITES:
             new = f"**{shown(settings.NEW_WITH_SITES[row.name])}**, if its first member has a site"
         values = f"{shown(row.default)} | {new} | {_range(row)}"
-        lines.append(f"| `{row.name}` | {row.kind} | {values} | {row.meaning}{older} |")
+        lines.append(f"| `{row.name}` | {row.kind} | {values} | {_meaning(row)}{older} |")
     lines.append(PARAMETERS)
     for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
         newer = f"; {each.newer[1]} from PostgreSQL {each.newer[0]} on" if each.newer else ""
         lines.append(f"| `{each.name}` | {each.default}{newer} | {each.accepts} |")
     return "\n".join([*lines, OTHERS])
+
+
+def _meaning(row: settings.Setting) -> str:
+    former = f"earlier builds behaved as with `{_FORMER[row.name]}`" if row.name in _FORMER else ""
+    return "; ".join(filter(None, (row.meaning, _NOTES.get(row.name), former)))
 
 
 def _range(row: settings.Setting) -> str:

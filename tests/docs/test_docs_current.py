@@ -7,13 +7,15 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha.rules.tables import RETIRED
-from tests.docs import configuration_page, man_page, messages_page, rule_pages, settings_page
+from tests.docs import configuration_page, man_page, messages_page, options_page, rule_pages, settings_page, status_page
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
     "reference/settings.md": settings_page.page(),
     "reference/configuration.md": configuration_page.page(),
     "reference/messages.md": messages_page.page(),
+    "reference/options.md": options_page.page(),
+    "reference/status-fields.md": status_page.page(),
     "pgctl.1": man_page.page(),
     "internals/rules.md": rule_pages.page(),
 }

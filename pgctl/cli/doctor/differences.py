@@ -1,7 +1,7 @@
 """Says what will be different for a cluster when pgctl-agent replaces Patroni. Pure.
 
-Each row of the table is a difference of docs/reference/compatibility.md#differences, with the condition under which this cluster would
-notice it.
+Each row of the table is a difference of docs/reference/compatibility.md#differences, with the condition under which this
+cluster would notice it.
 """
 
 from collections.abc import Callable

@@ -166,12 +166,6 @@ def test_no_traceback_and_no_output_for_a_malformed_store(cluster: FakeCluster) 
         assert result.exit_code in (0, 1) and "bug in pgctl" not in result.stderr
 
 
-def test_every_command_is_in_the_reference() -> None:
-    reference = (ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")
-    headings = " ".join(line for line in reference.splitlines() if line.startswith("###"))
-    assert [name for name in command_table.all_commands() if f"`{name}`" not in headings] == []
-
-
 def test_the_nearest_option_is_suggested(cluster: FakeCluster) -> None:
     result = cluster.run("restart", "--pendng")
     assert result.exit_code == 2 and "--pending" in result.stderr
