@@ -8,7 +8,7 @@ PAGE = """\
 <!-- rehearse: move gap=3 alerts=failover,degraded? -->
 
 ```console
-db1# apt install this       # on db2 and db3 too
+db1# pgctl reload           # on db2 and db3 too
 db2# pgctl status           # until "healthy"
 stale
 db1# pgctl list
@@ -39,7 +39,7 @@ def test_marks_and_comments_are_read(tmp_path) -> None:
     (section,) = pages.read(written(tmp_path, PAGE))
     assert (section.name, section.gap, section.alerts) == ("move", 3, ("failover", "degraded?"))
     assert [(each.hosts, each.text, each.until) for each in section.commands] == [
-        (("db1", "db2", "db3"), "apt install this", ""),
+        (("db1", "db2", "db3"), "pgctl reload", ""),
         (("db2",), "pgctl status", "healthy"),
         (("db1",), "pgctl list", ""),
     ]

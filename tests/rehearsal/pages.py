@@ -9,6 +9,9 @@ A mark holds for all `console` blocks up to the next one of its page:
 may be sent any number of times. `omits` is the label of a line that is not recorded, because the rehearsal's cluster has a
 feature that the reader has not set up yet. A command's comment may say `on every host`, `on db2 and db3 too`,
 `until "WORDS"` or `exits with N`.
+
+Recording replaces only whole output. A command without output stays so, and so does output that a line `...` has shortened.
+To have a new command's output recorded, write any line below it.
 """
 
 import os
@@ -127,7 +130,7 @@ def _mark(text, page, sections, where):
 
 
 def record(page, played):
-    """Puts these sections' output below the commands. What a line `...` has shortened stays, and apt's is left out."""
+    """Puts these sections' output below the commands for which the page shows their whole output."""
     ran = {(each.name, n, command.text): command for each in played for n, command in enumerate(each.commands)}
     places = [
         (command, ran.get((each.name, n, command.text)), each.omits)
@@ -136,11 +139,13 @@ def record(page, played):
     ]
     lines = page.read_text().splitlines()
     for command, run, omits in sorted(places, key=lambda place: -place[0].end):
-        if run and run.printed is not None and "..." not in command.shown and not re.match(r"apt(-get)? ", command.text):
+        if not run or run.printed is None:
+            continue
+        if command.shown and "..." not in command.shown:
             new = [(command.indent + line).rstrip() for line in _without(omits, run.printed).splitlines()]
             lines[command.end : command.end + len(command.shown)] = new
-            if run.target:
-                lines[command.end - 1] = re.sub(TARGET, run.target, lines[command.end - 1])
+        if run.target:
+            lines[command.end - 1] = re.sub(TARGET, run.target, lines[command.end - 1])
     page.write_text("".join(f"{line}\n" for line in lines))
 
 
