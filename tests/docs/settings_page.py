@@ -13,7 +13,7 @@ Each member also has [a file of its own](configuration.md). This page is generat
 ## Defaults
 
 The column *default* has the value that applies if the DCS has none, as in a cluster that comes from Patroni. The column
-*new cluster* has the value that pgctl stores when it creates a cluster: with `pgctl setup`, in the demo, or from a file
+*new cluster* has the value that pgctl stores when it creates a cluster: with `pgctl setup`, or from a file
 without `bootstrap.dcs`. An upgrade of pgctl does not change stored values.
 
 | setting | value | default | new cluster | range | meaning |
