@@ -38,7 +38,7 @@ COSTS: Mapping[str, Row] = {
 OUTAGES: Mapping[str, Row] = {
     "switchover": Row(
         outages.switchover,
-        ("switchover: write downtime", "then, until commits wait for a standby again"),
+        ("switchover: write downtime", "after the switchover: time without a synchronous standby"),
         (IDLE, BUSY),
         idle_repetitions=3,
     ),
