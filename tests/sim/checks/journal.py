@@ -89,7 +89,7 @@ def _opening(record: Record, each: Told) -> WritesBegan | None:
     openings = [began for began in _of(record, WritesBegan, each.event.member) if began.at <= each.at + CLOSE]
     if each.event.what in PROMOTIONS and each.event.timeline:
         return next((began for began in openings if began.timeline == each.event.timeline), None)
-    return openings[-1] if openings else None
+    return min(openings, key=lambda began: abs(began.at - each.at), default=None)
 
 
 def _promotions(record: Record) -> Iterator[tuple[Told, WritesBegan]]:
