@@ -13,6 +13,7 @@ from tests.sim import modes
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.checks.journal import SLOWEST_START
 from tests.sim.record import ActBegan, HostTakenDown, Record, RequestSent, StartFailed
+from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import AdviceFollowed, ChangeTried, Effect, MemberSight, Ran, Sight, SwitchedOff
 
 E = TypeVar("E")
@@ -123,6 +124,8 @@ def primary_is_not_first(record: Record) -> Seen:
         if not runs or any(tried.member in ran.words or ran.procedure == "start" for ran in runs):
             continue
         ran = runs[0]
+        if "--pending" in ran.words and "=" not in tried.change:
+            continue  # it may restart no standby for binaries alone
         faults = _faults(record, ran.began, tried.at)
         if any(act.kind in ("restart", modes.SCHEDULED_RESTART) for act in faults):
             continue
@@ -257,7 +260,7 @@ def succeeds_when_sound(record: Record) -> Seen:
             patience += _FOR_BALANCERS
         if ran.code not in (0, 1) or "stopped waiting" in ran.output or ran.idle > patience:
             yield f"{ran} waits for {ran.idle:.1f} s while nothing is done, and exits with {ran.code}: {_said(ran)}"
-        elif ran.code and _follows_reboot(record, ran, max(each.ttl for each in sights)):
+        elif ran.code and _follows_boot(record, ran, max(each.ttl for each in sights)):
             continue
         elif ran.code and all(_is_possible(ran, each) for each in sights):
             yield f"{ran} exits with {ran.code}: {_said(ran)}"
@@ -267,8 +270,10 @@ def succeeds_when_sound(record: Record) -> Seen:
             yield HELD
 
 
-def _follows_reboot(record: Record, ran: Ran, ttl: float) -> bool:
+def _follows_boot(record: Record, ran: Ran, ttl: float) -> bool:
     """Returns whether a member has just booted. It may have yet to report, or to wait out a promise."""
+    if "just booted" in ran.output:
+        return any(ran.began - ttl - 1 < each.at <= ran.began for each in _all(record, AgentBegan))
     return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in _all(record, Ran))
 
 
@@ -332,9 +337,15 @@ def advice_works(record: Record) -> Seen:
         is_alone = all(followed.began <= each.began and each.at <= followed.at for each in work)
         if followed.is_gone:
             yield HELD
-        elif are_steady and is_alone:
+        elif are_steady and is_alone and not _meets_unusable_value(record, followed):
             answers = " ".join(line for output in followed.outputs for line in output.splitlines()[-2:])
             yield f'"{followed.problem}" outlasts the advice "{followed.advice}", which led to: {answers}'
+
+
+def _meets_unusable_value(record: Record, followed: AdviceFollowed) -> bool:
+    """Returns whether an advised restart has shown that a value keeps the server from starting. That is another problem."""
+    failures = (each for each in _all(record, ChangeTried) if each.is_requested and not each.works)
+    return any(followed.began <= each.at <= followed.at for each in failures)
 
 
 COSTS = "a procedure costs what it announced"
