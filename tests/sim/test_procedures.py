@@ -90,6 +90,12 @@ def test_a_member_whose_host_was_off_during_its_drain_becomes_synchronous_again(
     assert codes(play(plan, seed=2)) == [("drain", 0), ("undrain", 0)]
 
 
+def test_rebooting_two_hosts_in_turn_leaves_no_time_in_which_nobody_may_lead():
+    acts = (Act(30, modes.REBOOT_HOST, "b", 1.0), Act(31, modes.REBOOT_HOST, "a", 8.0))
+    events = play(replace(busy_plan(*acts, members=("a", "b"), first="a"), ttl=30.0))
+    assert [each.effects["sim"].after.leader for each in events if isinstance(each, Ran)] == ["a", "b"]
+
+
 def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
     pending = Changes.pending
     monkeypatch.setattr(Changes, "failure", lambda changes: None)
