@@ -10,7 +10,7 @@ import pytest
 from pgctl.cli.program import cli
 from tests.docs.pages import DOCS
 
-EXAMPLES = re.findall(r"\[`pgctl ([^`]+)`\]\(#", (DOCS / "reference/commands.md").read_text())
+EXAMPLES = re.findall(r"\[`pgctl ([^`]+)`\]\(options\.md#", (DOCS / "reference/commands.md").read_text())
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
