@@ -9,7 +9,7 @@ import time
 
 from bench.lost_host import Client, hosts, longest_gap, wait
 from pgctl.cli.connection_strings import DRIVERS, Destination
-from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT
 from tests import report
 
 DIRECT = "directly, with all hosts in the string"

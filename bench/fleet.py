@@ -36,10 +36,10 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.store import Applied
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role, State
-from pgctl.model.settings import Settings
+from pgctl.model.documents import cluster_documents
+from pgctl.model.members.member import Member, MemberName, Role, State
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds

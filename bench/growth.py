@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.unit.sized_cluster import Size, Work, command, cycle
 
 COMMANDS = ("list", "topology", "history", "show-config")

@@ -23,8 +23,8 @@ from psycopg2.extensions import connection as Connection
 from psycopg2.extensions import cursor as Cursor
 
 from pgctl.cli.connection_strings import DRIVERS, Destination
-from pgctl.model import addresses
-from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT
+from pgctl.model.values import addresses
 from tests import report
 from tests.writing import WritingClient
 

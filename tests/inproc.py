@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from pgctl.dcs.lease_turn import LEASE_ENDED
 from pgctl.dcs.store import COMPARISON_FAILED, NO_GUARD, Applied, Item, Listener, Rejected, Snapshot, Store, held_by
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

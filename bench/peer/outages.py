@@ -13,7 +13,7 @@ from bench.peer import install
 from bench.peer.client import Client, Commit
 from bench.peer.cluster import Cluster, within
 from bench.peer.table import Figure
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from tests.chaos import busy, clients
 from tests.chaos.busy import Load
 from tests.chaos.slow_disk import UNLIMITED, Speed

@@ -6,7 +6,7 @@ import re
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import Answer
 from pgctl.ha.types.view import Decision, View
-from pgctl.model import lsn as lsns
+from pgctl.model.wal import lsns
 from pgctl.primitives.units import show_duration
 
 log = logging.getLogger(__name__)

@@ -63,12 +63,12 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Job, Rebuild, Stop
 from pgctl.ha.types.view import Lease, ShowView
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import Subject
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import Member
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.failures import PASSING
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

@@ -20,9 +20,9 @@ from pgctl.ha.facts import leadership
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import was_read, with_reading
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import BY_AGENT_EXIT
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations

@@ -24,12 +24,12 @@ from pgctl.ha.types.effects import (
     ReleaseLease,
 )
 from pgctl.ha.types.view import Lease
-from pgctl.model import failsafe
-from pgctl.model import settings as settings_table
-from pgctl.model.cluster import Leader
-from pgctl.model.failsafe import Promise
-from pgctl.model.member import Member
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import Member
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import failsafe
+from pgctl.model.stored.cluster import Leader
+from pgctl.model.stored.failsafe import Promise
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema

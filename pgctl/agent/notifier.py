@@ -9,8 +9,8 @@ from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values.setting_types import Notify
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.setting_types import Notify
 from pgctl.postgresql import run
 from pgctl.primitives import net, quoting
 from pgctl.primitives.errors import NoReply, NotSent, PgctlError, ServerError

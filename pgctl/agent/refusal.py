@@ -13,9 +13,10 @@ from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import View
-from pgctl.model import addresses, events
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives import net, quoting
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import PgctlError

@@ -14,7 +14,7 @@ from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.agent.workers.prober import Prober
 from pgctl.dcs.store import Store
-from pgctl.model.server import Postmaster
+from pgctl.model.server.server_state import Postmaster
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
 from pgctl.rest.client import MemberClient

@@ -26,9 +26,9 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import WriteConf
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
-from pgctl.model.events import AT_AGENT_EXIT
-from pgctl.model.server import ServerState
-from pgctl.model.server_config import StopMode
+from pgctl.model.event_history.events import AT_AGENT_EXIT
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import ServerState
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
 

@@ -30,8 +30,8 @@ from pgctl.ha.types.effects import (
     WriteSync,
     WriteUpgrade,
 )
-from pgctl.model import history
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import history
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 

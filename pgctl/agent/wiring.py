@@ -47,13 +47,15 @@ from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import MemberConfig
-from pgctl.model import addresses, agent_advice, membership, sync
-from pgctl.model import settings as settings_table
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import NOT_REPEATED, Subject
-from pgctl.model.member import MemberName
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import MemberName
+from pgctl.model.overview import agent_advice
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.error_messages import NOT_REPEATED, Subject
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import membership, sync
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,

@@ -4,9 +4,9 @@ import shlex
 from collections.abc import Iterator
 
 from pgctl.backup import repository
-from pgctl.model import addresses
-from pgctl.model.backup import Ordinal, Problem, RepositoryState
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import Ordinal, Problem, RepositoryState
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Check, Impact, stored
 from pgctl.verdict.finding import Finding, Severity

@@ -14,11 +14,10 @@ from pgctl.backup.inventory import Ask, Inventory, Known, read_top
 from pgctl.backup.repository import STANZA
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import directory_of
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import FULL, INCREMENTAL, Run
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import FULL, INCREMENTAL, Run
 from pgctl.model.values import json_values
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 

@@ -6,10 +6,9 @@ from typing import NamedTuple
 
 from pgctl.backup.continuity import Wal
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Continuation(NamedTuple):

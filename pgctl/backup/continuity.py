@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import SEGMENT, WalFiles
-from pgctl.model import timeline as timelines
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 
 SEGMENT_SIZE = 16 * 1024 * 1024
 """PostgreSQL's default."""

@@ -4,17 +4,16 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import settings
+from pgctl.model.settings import proxy_setting, settings_table
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import hba_lines, json_values
-from pgctl.model.values import proxy as proxy_setting
-from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.units import parse_bool
 from pgctl.setup.proxy import access
 
 Document = Mapping[str, object]
 
 _NEVER = ("pause", "standby_cluster")
-_NOT_FOR_A_COPY = ("notify", "slots", *settings.BY_NAME["slots"].older)
+_NOT_FOR_A_COPY = ("notify", "slots", *settings_table.BY_NAME["slots"].older)
 """Nobody would read a copy's slots, and they would fill its disk."""
 _PORTABLE = r"(parameters|pg_hba|pg_ident).*|use_(pg_rewind|slots)|remove_data_directory_.*|pg_ctl_timeout"
 """Keys of the section `postgresql`. The others name files, programs or poolers of the lost hosts."""

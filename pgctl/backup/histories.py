@@ -17,9 +17,8 @@ from pgctl.backup.contents import Archive
 from pgctl.backup.continuity import Wal
 from pgctl.backup.inventory import Ask, Inventory
 from pgctl.backup.rules import catalog, served
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.errors import ServerError
 
 _HANDED_OVER_WITHIN = 60.0

@@ -13,8 +13,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.backup import azure
-from pgctl.model import addresses
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import UsageError
 
 FILE_OPTIONS = {

@@ -7,10 +7,10 @@ from typing import Annotated, Literal, NamedTuple
 from pgctl.backup import repository as repositories
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.backup.rules.catalog import Backup, read_backups, write_backups
-from pgctl.model import backup as backup_document
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.outside_links import Links
+from pgctl.model.features import backups as backup_document
+from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
+from pgctl.model.server.outside_links import Links
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.rest import bodies
 from pgctl.rest.bodies import Format

@@ -11,7 +11,7 @@ from pgctl.backup.contents import Contents, Stored
 from pgctl.backup.continuity import Range
 from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import Ask
-from pgctl.model import outside_links
+from pgctl.model.server import outside_links
 from pgctl.primitives.errors import PgctlError
 
 METHOD = "from_backup"

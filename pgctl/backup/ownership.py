@@ -13,8 +13,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pgctl.model.backup import RepositoryState
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import RepositoryState
+from pgctl.model.stored.cluster import Cluster
 
 _NAME = r"pgctl-history\.(\d+)\.(\d+)\.(\d+)\.(\d+)\.([\w-]*)\.([\w-]+)\.([\w-]*)\.record"
 

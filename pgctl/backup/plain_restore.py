@@ -9,9 +9,9 @@ from collections.abc import Collection
 
 from pgctl.backup.contents import Archive
 from pgctl.backup.rules import catalog
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import RepositoryState
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import RepositoryState
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 
 _SKIPPED = "# this timeline is no part of the cluster's history\n"
 

@@ -17,10 +17,11 @@ from typing import NamedTuple
 
 from pgctl.backup import kinds
 from pgctl.backup.kinds import Location
-from pgctl.model import backup as backups
-from pgctl.model.backup import Ordinal
-from pgctl.model.settings import Settings
-from pgctl.model.values import json_values, postgresql_section
+from pgctl.model.features import backups
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.settings import postgresql_section
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.values import json_values
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError, UsageError
 

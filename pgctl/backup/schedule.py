@@ -11,10 +11,10 @@ from collections.abc import Collection
 
 from pgctl.backup import plain_restore
 from pgctl.backup.contents import Archive, Contents
-from pgctl.model import membership
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
-from pgctl.model.cluster import Cluster
-from pgctl.model.settings import Settings
+from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Backoff, show_duration
 
 _SUNDAY = 3 * 86400

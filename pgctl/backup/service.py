@@ -15,12 +15,12 @@ from typing import NamedTuple
 from pgctl.backup import cipher
 from pgctl.backup.contents import Archive
 from pgctl.config.sections import Configuration
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import nothing
+from pgctl.model.members.member import nothing
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address
 from pgctl.primitives.errors import PgctlError
 
 ANNOTATION = "pgctl-service"

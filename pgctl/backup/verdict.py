@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgctl.backup import checks, repository
-from pgctl.model import agent_advice
-from pgctl.model.backup import Ordinal, RepositoryState
+from pgctl.model.features.backups import Ordinal, RepositoryState
+from pgctl.model.overview import agent_advice
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.checks import Extension
 from pgctl.verdict.reading import Reading

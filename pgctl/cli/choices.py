@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 import click
 
 from pgctl.cli.context import CommandContext
-from pgctl.model import membership
+from pgctl.model.stored import membership
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import UsageError
 
 

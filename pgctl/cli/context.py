@@ -21,9 +21,9 @@ from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.model import membership
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import pictures
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.spelling import did_you_mean

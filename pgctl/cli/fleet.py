@@ -9,7 +9,7 @@ from pgctl.cli.context import EMPTY_DCS, CommandContext, NoSuchCluster
 from pgctl.dcs import cluster_store, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Snapshot
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 
 CURRENT_FOR = 5.0
 """Seconds. If a member's answer were compared with much older keys, a switchover in between would look like a fault."""

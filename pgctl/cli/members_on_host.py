@@ -6,8 +6,9 @@ from functools import cache
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives import net, resolver
 
 _THIS_MACHINE = "this machine"

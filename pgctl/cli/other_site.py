@@ -4,7 +4,7 @@ from typing import Protocol, cast
 
 from pgctl import features
 from pgctl.cli.context import CommandContext
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode
 
 

@@ -6,8 +6,8 @@ from typing import Protocol, cast
 from pgctl import features
 from pgctl.cli.context import CommandContext
 from pgctl.config.sections import PostgresSection
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict.finding import Finding
 
 

@@ -12,9 +12,9 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.membership import SILENT
+from pgctl.model.overview import pictures
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import SILENT
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.primitives.escapes import escape_lines
 from pgctl.rest.schema import COMPATIBLE_VERSION

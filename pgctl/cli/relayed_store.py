@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 from pgctl.dcs import relay, retry
 from pgctl.dcs.relay import RelayedReading
 from pgctl.dcs.store import NO_GUARD, Listener, ReadingComparison, Snapshot, Store
-from pgctl.model import api_answers
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Alarm, Revision
-from pgctl.model.peer_status import AccessProblem
+from pgctl.model.reports import api_answers
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import AccessProblem
+from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.threads import Call

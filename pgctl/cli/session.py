@@ -13,7 +13,7 @@ import psycopg2.extensions
 from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
-from pgctl.model import own_sessions
+from pgctl.model.server import own_sessions
 from pgctl.primitives import resolver
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, ServerError

@@ -3,9 +3,10 @@
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role
+from pgctl.model.members.member import Member, Role
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.spelling import did_you_mean
 

@@ -8,7 +8,7 @@ from contextlib import redirect_stderr, redirect_stdout
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import Format
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.primitives.units import Seconds
 

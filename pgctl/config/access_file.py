@@ -6,7 +6,7 @@ import textwrap
 
 from pgctl.config.reader import Reader
 from pgctl.config.sections import CtlSection
-from pgctl.model import access_grants
+from pgctl.model.stored import access_grants
 
 _URL = r"https?://(\[[\w:.%]+\]|[\w.-]+)(:\d+)?(/\S*)?"
 _DAMAGED = "Copy the whole file again, or get a new one on a member: `pgctl access new NAME`."

@@ -20,10 +20,10 @@ from pgctl.config.sections import (
     StoreSection,
     WatchdogSection,
 )
-from pgctl.model import addresses, settings
 from pgctl.model.documents import tags
-from pgctl.model.sync import PLACEHOLDER
-from pgctl.model.values import postgresql_section
+from pgctl.model.settings import postgresql_section, settings_table
+from pgctl.model.stored.sync import PLACEHOLDER
+from pgctl.model.values import addresses
 from pgctl.primitives.units import parse_duration
 
 _WATCHDOG = {
@@ -306,9 +306,9 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         reader.report("bootstrap.method", f'names "{method}", which has no command: initdb is used', error=False)
         method = "initdb"
     initdb = section.get("initdb")
-    dcs = settings.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings.NEW_CLUSTER
+    dcs = settings_table.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings_table.NEW_CLUSTER
     return BootstrapSection(
-        dcs={**settings.NEW_WITH_SITES, **dcs} if reader.text("site").strip() else dcs,
+        dcs={**settings_table.NEW_WITH_SITES, **dcs} if reader.text("site").strip() else dcs,
         method=method,
         methods=methods,
         initdb=tuple({key: value} for key, value in initdb.items())
@@ -367,7 +367,7 @@ def _warn_of_unused(reader: Reader) -> None:
         if key.ignored and reader.raw(key.place) is not None
     }
     unused |= {
-        row.name: _NOT_HERE for row in settings.TABLE if row.name != "postgresql" and reader.raw(row.name) is not None
+        row.name: _NOT_HERE for row in settings_table.TABLE if row.name != "postgresql" and reader.raw(row.name) is not None
     }
     unused |= {
         f"log.loggers.{name}": "is a logger of Patroni" for name in reader.section("log.loggers") if "patroni" in name

@@ -10,8 +10,9 @@ from pgctl.config import build, sample, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Configuration, Credentials, StoreSection
-from pgctl.model import addresses, settings, sync
-from pgctl.model.values import postgresql_section
+from pgctl.model.settings import postgresql_section, settings_table
+from pgctl.model.stored import sync
+from pgctl.model.values import addresses
 from pgctl.primitives import spelling
 
 _MANY = 3
@@ -148,7 +149,7 @@ _SYNONYMS = (
 def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
     """Warns of unknown keys at any depth, except below keys whose content is free."""
     known = {key.place[len(prefix) :].split(".")[0] for key in table.TABLE if key.place.startswith(prefix)}
-    dynamic = set(settings.BY_NAME) | {name for row in settings.TABLE for name in row.older}
+    dynamic = set(settings_table.BY_NAME) | {name for row in settings_table.TABLE for name in row.older}
     for key, value in section.items():
         place = f"{prefix}{key}"
         if key not in known and not (prefix == "" and (key in dynamic or key == "raft")):
@@ -168,14 +169,14 @@ def _home(key: str, prefix: str) -> str | None:
 
 
 def _out_of_place(reader: Reader) -> None:
-    dynamic = {name for row in settings.TABLE for name in (row.name, *row.older)}
+    dynamic = {name for row in settings_table.TABLE for name in (row.name, *row.older)}
     for name in reader.section("bootstrap"):
         if name in dynamic:
             reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
     section = reader.section("postgresql")
     for name, why in postgresql_section.errors(section, local=True, settings=dynamic):
         reader.report(f"postgresql.{name}", why, error=postgresql_section.has_wrong_shape(name, section[name]))
-    for sentence in settings.errors(settings.plain_numbers(reader.section("bootstrap.dcs"))):
+    for sentence in settings_table.errors(settings_table.plain_numbers(reader.section("bootstrap.dcs"))):
         reader.report("bootstrap.dcs", sentence, error=False)
 
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 from pgctl.config import table
 from pgctl.config.sections import StoreSection
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
 
 PORTS = {"etcd3": 2379, "etcd": 2379, "consul": 8500, "zookeeper": 2181}

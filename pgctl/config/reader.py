@@ -4,8 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from pgctl.model import addresses
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from pgctl.model import addresses
-from pgctl.model.member import Tags, nothing
+from pgctl.model.members.member import Tags, nothing
+from pgctl.model.values import addresses
 
 
 class Credentials(NamedTuple):

@@ -7,7 +7,8 @@ settings need them too.
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from pgctl.model.values import merge, postgresql_section
+from pgctl.model.settings import postgresql_section
+from pgctl.model.values import merge
 
 STORES = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
 """Sections that name a DCS; of several the first one counts."""

@@ -14,7 +14,7 @@ from contextlib import suppress
 from glob import escape, glob
 from typing import NamedTuple
 
-from pgctl.model.agent_advice import AGENT, PATRONI
+from pgctl.model.overview.agent_advice import AGENT, PATRONI
 from pgctl.primitives.errors import ConfigError, explained
 
 INSTEAD_OF = "--instead-of"

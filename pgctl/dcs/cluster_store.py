@@ -11,25 +11,27 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, namespace
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import access_grants, backup, config_owners, drains, events, join_tokens, settings_events
-from pgctl.model import settings as settings_table
-from pgctl.model.access_grants import Grant
-from pgctl.model.backup import BackupState
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.config_owners import Change
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.drains import Drain
-from pgctl.model.events import Event, Journal
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History, TimelineClaim
-from pgctl.model.identity import ClusterId
-from pgctl.model.join_tokens import JoinToken
-from pgctl.model.member import Member
-from pgctl.model.settings import Settings
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.features import backups
+from pgctl.model.features.backups import BackupState
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.members.member import Member
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.settings import config_owners, settings_table
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import access_grants, drains, join_tokens, settings_events
+from pgctl.model.stored.access_grants import Grant
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.drains import Drain
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.join_tokens import JoinToken
+from pgctl.model.stored.sync import SyncState
 from pgctl.model.values import json_values
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.wal.history import History, TimelineClaim
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
@@ -248,11 +250,11 @@ class ClusterStore:
     def read_backup(self, *, budget: Seconds) -> tuple[BackupState, Revision]:
         """Returns the state of the backups, and the revision to compare when writing it. Raises StoreUnreachable."""
         item = self._store.snapshot(budget=budget).items.get(keys.BACKUP)
-        return (BackupState(), ABSENT) if item is None else (backup.read(item.value), item.revision)
+        return (BackupState(), ABSENT) if item is None else (backups.read(item.value), item.revision)
 
     def write_backup(self, state: BackupState, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the state of the backups. It is compared, so that only one member begins each run."""
-        return self._store.put(keys.BACKUP, json_values.dump(backup.to_mapping(state)), expect=expect, budget=budget)
+        return self._store.put(keys.BACKUP, json_values.dump(backups.to_mapping(state)), expect=expect, budget=budget)
 
     def change_drain(
         self, cluster: Cluster, name: str, drain: Drain | None, *, budget: Seconds, by: str = ""
@@ -326,7 +328,7 @@ def build_cluster(
         failsafe=read(keys.FAILSAFE, cluster_documents.read_failsafe, None),
         journal=read(keys.EVENTS, events.read, Journal()) if journal else Journal(),
         upgrade=read(keys.UPGRADE, cluster_documents.read_upgrade, UpgradePlan()),
-        backup=read(keys.BACKUP, backup.read, BackupState()),
+        backup=read(keys.BACKUP, backups.read, BackupState()),
         drains=read(keys.DRAINS, drains.read, {}),
         revisions={key: item.revision for key, item in items.items()},
     )

@@ -10,8 +10,7 @@ import dns.resolver
 from dns.rdtypes.IN.SRV import SRV
 
 from pgctl.dcs import etcd_options
-from pgctl.model import addresses
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Http

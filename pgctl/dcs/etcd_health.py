@@ -11,9 +11,8 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model import addresses
-from pgctl.model.values import json_values
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives import threads
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Http

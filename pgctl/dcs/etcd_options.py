@@ -4,8 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from pgctl.model import addresses
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Tls
 from pgctl.primitives.units import Seconds

@@ -21,7 +21,7 @@ from typing import Generic, NamedTuple, TypeVar
 from pgctl.dcs import keys
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Rejected, Store, WriteResult, held_by
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator, Mapping
 
 from pgctl.dcs import keys
 from pgctl.dcs.store import Item
-from pgctl.model import events, settings
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.documents import member as member_document
-from pgctl.model.member import Role, State
+from pgctl.model.documents import cluster_documents, member_document
+from pgctl.model.event_history import events
+from pgctl.model.members.member import Role, State
+from pgctl.model.settings import settings_table
 from pgctl.model.values import json_values
 
 FILTERED = "clusters may be missing: Consul has left out keys that this token may not read"
@@ -25,7 +25,7 @@ def _fields(text: str) -> Mapping[str, object]:
 def _is_config(text: str) -> bool:
     """Whether most of its fields are settings. A cluster may have a few more, and another program may have a `ttl`."""
     names = _fields(text).keys()
-    return 2 * len(names & settings.BY_NAME.keys()) > len(names)
+    return 2 * len(names & settings_table.BY_NAME.keys()) > len(names)
 
 
 def _is_member(text: str) -> bool:

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.members.member import Member
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives import resolver
 
 _RESOLVE_WITHIN = 0.5

@@ -5,13 +5,13 @@ from typing import NamedTuple
 
 from pgctl.dcs import keys
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.model import backup
-from pgctl.model.cluster import Alarm, Revision
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.documents import member as member_document
-from pgctl.model.values import json_values, secret_settings
-from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.documents import cluster_documents, member_document
+from pgctl.model.features import backups
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings import secret_settings
+from pgctl.model.stored.cluster import Alarm, Revision
+from pgctl.model.values import json_values
 
 _AS_STORED = frozenset({
     keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
@@ -107,8 +107,8 @@ def _public_value(key: str, value: str) -> str | None:
             return "unreadable"
         return cluster_documents.write_config(secret_settings.for_access_files(config))
     if key == keys.BACKUP:
-        repositories = (each._replace(configuration="", proposed="") for each in backup.read(value))
-        return json_values.dump(backup.to_mapping(backup.BackupState(*repositories)))
+        repositories = (each._replace(configuration="", proposed="") for each in backups.read(value))
+        return json_values.dump(backups.to_mapping(backups.BackupState(*repositories)))
     if key == keys.EVENTS:
         return _public_events(value)
     if name := keys.member_name(key):

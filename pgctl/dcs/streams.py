@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from pgctl.dcs import retry
 from pgctl.dcs.client_errors import Refusal
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.net import Stream

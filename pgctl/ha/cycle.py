@@ -35,9 +35,9 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, ShowView, View
-from pgctl.model.cluster import Cluster
-from pgctl.model.failsafe import HandoverReport
-from pgctl.model.server import ServerState
+from pgctl.model.server.server_state import ServerState
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failsafe import HandoverReport
 
 Cycle = Generator[Request[Any], Any, "CycleResult"]
 _Reading = Generator[Request[Any], Any, View]

@@ -19,9 +19,9 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReadLeaderLease
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import fast_failover
-from pgctl.model.cluster import Revision
-from pgctl.model.member import State
+from pgctl.model.failover import fast_failover
+from pgctl.model.members.member import State
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.units import Instant
 
 _SPARE_TIME = 1.0

@@ -9,7 +9,7 @@ and its successor was one of the others. If one of them is ahead, it goes first,
 """
 
 from pgctl.ha.types.view import ReadView
-from pgctl.model.server import KeptNames
+from pgctl.model.server.server_state import KeptNames
 
 
 def to_keep(view: ReadView) -> KeptNames | None:

@@ -34,11 +34,11 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import Answer, RemoveReplacedData, Request, SetSlots, StartJob
 from pgctl.ha.types.jobs import Owns, Rebuild, Rewind
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
-from pgctl.model import timeline as timelines
-from pgctl.model.permission import Permission, Removal
-from pgctl.model.server import KeptData, ReplacedData, WalEnd
-from pgctl.model.server_config import SlotPlan
-from pgctl.model.sync import cut, parse_sync_names
+from pgctl.model.server.permissions import Permission, Removal
+from pgctl.model.server.server_config import SlotPlan
+from pgctl.model.server.server_state import KeptData, ReplacedData, WalEnd
+from pgctl.model.stored.sync import cut, parse_sync_names
+from pgctl.model.wal import timelines
 from pgctl.primitives.units import Instant
 
 _BASE_BACKUP = ("basebackup",)

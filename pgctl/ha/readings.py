@@ -17,11 +17,11 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadLeaderSyncNames, ReadUpstreamHistory
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import membership
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role
-from pgctl.model.server import Phase
-from pgctl.model.values.pair import Step
+from pgctl.model.members.member import Role
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.pair_setting import Step
+from pgctl.model.stored import membership
+from pgctl.model.wal.lsns import Lsn
 
 STALLED_FOR = 15.0
 """Seconds without any WAL, after which a standby checks whether its next WAL still exists."""

@@ -17,9 +17,9 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.member import State
-from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.members.member import State
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_state import Phase
 
 
 def standby_conf(view: View) -> ServerConfig:

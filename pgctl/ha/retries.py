@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.jobs import Clone, CopySlots, Job, Owns, Rebuild, Rewind, StartStandby, Stop
 from pgctl.ha.types.view import JobState, View
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Backoff, Instant
 
 LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 30.0

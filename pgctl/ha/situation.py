@@ -22,8 +22,8 @@ from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
-from pgctl.model.failsafe import HandoverReport
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failsafe import HandoverReport
 
 
 class Situation(StrEnum):

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from pgctl.ha.types.effects import Answer, ClaimTimeline, HoldLease, Request, StartJob
 from pgctl.ha.types.view import View
-from pgctl.model.member import Role, State
-from pgctl.model.partner import Contact
-from pgctl.model.server import Phase
-from pgctl.model.values.pair import Pair, Step, Term
+from pgctl.model.members.member import Role, State
+from pgctl.model.reports.partner import Contact
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.pair_setting import Pair, Step, Term
 from pgctl.primitives.units import Instant
 
 CLEARED_FOR = 60.0

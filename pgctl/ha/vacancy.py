@@ -11,8 +11,8 @@ its lease proves nothing, and only its answer shows that it still accepts writes
 from typing import NamedTuple
 
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 

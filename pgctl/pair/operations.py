@@ -2,9 +2,9 @@
 
 from typing import Annotated, NamedTuple
 
-from pgctl.model import partner
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Pair
+from pgctl.model.reports import partner
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Pair
 from pgctl.pair.readiness import Examination
 from pgctl.rest import schema
 from pgctl.rest.bodies import Format

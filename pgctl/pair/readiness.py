@@ -4,15 +4,17 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model import hazards, membership, partner, promotion_losses
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member_report
-from pgctl.model.hazards import Hazard
-from pgctl.model.member import Member
-from pgctl.model.partner import Lag, Link, Report
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings
-from pgctl.model.values.pair import Pair
+from pgctl.model.documents import report_document
+from pgctl.model.failover import hazards, promotion_losses
+from pgctl.model.failover.hazards import Hazard
+from pgctl.model.members.member import Member
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Lag, Link, Report
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.pair_setting import Pair
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_duration
 
 SILENT_AFTER = 6.0
@@ -140,7 +142,7 @@ def losses(primary: Report) -> tuple[str, ...]:
 
 
 def _as_status(report: Report) -> PeerStatus:
-    return PeerStatus(report.member, True, hazard=report.hazard, report=member_report.read_own(report.findings))
+    return PeerStatus(report.member, True, hazard=report.hazard, report=report_document.read_own(report.findings))
 
 
 def author(report: Report) -> Member:
@@ -157,7 +159,7 @@ def leaders(link: Link) -> list[Member]:
 
 def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:
     """Returns the link with the findings in these answers, because those in a report may be a minute old."""
-    findings = {answer.name: member_report.write_own(answer.report) for answer in answers}
+    findings = {answer.name: report_document.write_own(answer.report) for answer in answers}
 
     def renewed(report: Report) -> Report:
         return report._replace(findings=findings.get(report.member) or report.findings)

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Role
-from pgctl.model.partner import Link, Report
+from pgctl.model.members.member import Role
+from pgctl.model.reports.partner import Link, Report
+from pgctl.model.settings.pair_setting import Pair, Step
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
 from pgctl.verdict.checks import Check, Extension, Impact, stored

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from pgctl.config.sections import Credentials
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import version
 from pgctl.postgresql.instance import Instance
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from pgctl.model.observations import Obstacle, Page, Volume
+from pgctl.model.server.observations import Obstacle, Page, Volume
 from pgctl.postgresql.instance import Instance
 
 _NOT_COPIED = frozenset({

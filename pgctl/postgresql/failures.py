@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from pgctl.model.error_messages import ErrorMessage, Subject
+from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgctl.model.server import DiskSpace
+from pgctl.model.server.server_state import DiskSpace
 from pgctl.primitives import file_versions, linux
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Wall

@@ -7,7 +7,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import run
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.options import Options

@@ -7,11 +7,12 @@ counts as absent; `config.check` and `settings` report it.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pgctl.model.member import nothing
-from pgctl.model.values import json_values, managed_parameters
-from pgctl.model.values import poolers as pooler_list
-from pgctl.model.values.poolers import Pooler
-from pgctl.model.values.postgresql_section import IGNORED_IN_DCS, KEYS, ROLES, replica_methods
+from pgctl.model.members.member import nothing
+from pgctl.model.settings import managed_parameters
+from pgctl.model.settings import poolers as pooler_list
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.settings.postgresql_section import IGNORED_IN_DCS, KEYS, ROLES, replica_methods
+from pgctl.model.values import json_values
 from pgctl.primitives.units import Seconds, parse_bool, parse_duration
 
 _DEFAULT_TIMEOUT = Seconds(60.0)

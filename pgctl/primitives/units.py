@@ -1,6 +1,6 @@
 """Units: seconds, instants, bytes; how people write them, and how we print them.
 
-Knows no setting: bounds and defaults live in `model.settings`.
+Knows no setting: bounds and defaults live in `model.settings.settings_table`.
 """
 
 import math

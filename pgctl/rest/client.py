@@ -7,8 +7,8 @@ dropped.
 A call has a new connection, so that its failure says whether it was sent. Only polls, which change nothing and come every
 few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
 
-An answer counts, and a request is sent, only if the agent at the address is the member that was meant (`model.identity`).
-Patroni says who it is only in its status, so every other call to a member asks for that first.
+An answer counts, and a request is sent, only if the agent at the address is the member that was meant
+(`model.members.identity`). Patroni says who it is only in its status, so every other call to a member asks for that first.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,13 +18,14 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses, api_answers, identity
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.documents import member_report
-from pgctl.model.identity import ClusterId
-from pgctl.model.member import Member
-from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.model.values import json_values
+from pgctl.model.documents import report_document
+from pgctl.model.members import identity
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.members.member import Member
+from pgctl.model.reports import api_answers
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, Failure, NoReply, NotSent, OutcomeUnknown, PeerError
@@ -396,7 +397,7 @@ def _identified(answer: CallResult) -> CallResult:
     if answer.response is None or _denied(answer.response):
         return answer
     document = answer.document
-    mismatch = identity.mismatch(call.name, call.cluster, member_report.read_identity(document))
+    mismatch = identity.mismatch(call.name, call.cluster, report_document.read_identity(document))
     if mismatch is None:
         return answer
     if not document:

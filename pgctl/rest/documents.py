@@ -2,17 +2,17 @@
 
 from collections.abc import Mapping
 
-from pgctl.model import addresses, membership
-from pgctl.model import lsn as lsns
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.documents import member as member_document
-from pgctl.model.identity import ClusterId
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values import json_values
+from pgctl.model.documents import member_document
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.members.member import Member, MemberName, Role
+from pgctl.model.overview import pictures
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.values import addresses, json_values
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 
 
 def cluster(reading: Cluster) -> dict[str, object]:

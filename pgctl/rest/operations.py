@@ -4,11 +4,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, NamedTuple
 
-from pgctl.model import clone_plan, drains, hot_pages, restarts
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.hot_pages import Region
-from pgctl.model.member import RejectedParameter
-from pgctl.model.server_config import OverriddenSetting
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.overview import restarts
+from pgctl.model.server import clone_plan, hot_pages
+from pgctl.model.server.hot_pages import Region
+from pgctl.model.server.server_config import OverriddenSetting
+from pgctl.model.stored import drains
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_seconds
 from pgctl.rest import bodies, schema

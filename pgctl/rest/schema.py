@@ -7,14 +7,14 @@ from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlsplit, urlunsplit
 
-from pgctl.model.documents import member_report, tags
-from pgctl.model.history import History
-from pgctl.model.member import State
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import Sender, WalPositions
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, WalSender
+from pgctl.model.documents import report_document, tags
+from pgctl.model.members.member import State
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.observations import Sender, WalPositions
+from pgctl.model.server.server_state import UNKNOWN_END, WalSender
 from pgctl.model.values import json_values
+from pgctl.model.wal.history import History
 
 COMPATIBLE_VERSION: Final = "4.1.0"
 """The Patroni version whose keys and REST API these are, for members and tools that compare versions."""
@@ -95,7 +95,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
     body = json_values.mapping(json_values.load(text))
     if body is None:
         return PeerStatus(name, False, problem="the answer is not a JSON object")
-    return status_of(name, member_report.read(body), date)
+    return status_of(name, report_document.read(body), date)
 
 
 def status_of(name: str, report: MemberReport, date: str = "") -> PeerStatus:

@@ -15,11 +15,11 @@ from pgctl.config.layout import Layout
 from pgctl.config.sections import Configuration
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied
-from pgctl.model import join_tokens, memory_limits
-from pgctl.model.join_tokens import JoinToken
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings import memory_limits, proxy_setting
+from pgctl.model.stored import join_tokens
+from pgctl.model.stored.join_tokens import JoinToken
 from pgctl.model.values import json_values
-from pgctl.model.values import proxy as proxy_setting
-from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_duration

@@ -5,7 +5,8 @@ from typing import Any, NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.config.sections import StoreSection
-from pgctl.model import addresses, settings
+from pgctl.model.settings import settings_table
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import defaults, placement, yaml_edit
 from pgctl.setup.yaml_edit import inline
@@ -44,7 +45,7 @@ class Member(NamedTuple):
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
     """`pgctl.yaml` of the first host."""
-    begin = {**settings.NEW_CLUSTER, "synchronous_mode": member.synchronous}
+    begin = {**settings_table.NEW_CLUSTER, "synchronous_mode": member.synchronous}
     first = "".join(f"    {name}: {inline(value)}\n" for name, value in begin.items())
     hba = "".join(f"        - {inline(line)}\n" for line in member.pg_hba)
     tls = f"sslcert: {layout.certificate}, sslkey: {layout.key}"

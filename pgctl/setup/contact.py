@@ -7,7 +7,7 @@ import tempfile
 from contextlib import AbstractContextManager, closing, suppress
 
 from pgctl.config.layout import Layout
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import (
     NoReply,

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 
-from pgctl.model.values import managed_parameters
+from pgctl.model.settings import managed_parameters
 from pgctl.primitives.units import parse_bool
 from pgctl.setup.facts import LOGS, Host
 

@@ -8,8 +8,8 @@ import logging
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds

@@ -15,9 +15,8 @@ from pgctl.dcs import etcd_options
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
-from pgctl.model import addresses
-from pgctl.model.values import json_values
-from pgctl.model.values.etcd_status import EtcdStatus, tolerance
+from pgctl.model.reports.etcd_status import EtcdStatus, tolerance
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

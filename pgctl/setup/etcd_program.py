@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config.sections import Configuration
-from pgctl.model.values import etcd_status
-from pgctl.model.values.etcd_status import EtcdHost
+from pgctl.model.reports import etcd_status
+from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds

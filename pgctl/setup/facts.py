@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.config.distribution import System
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup.firewall import Firewall
 from pgctl.setup.steps import Step
 

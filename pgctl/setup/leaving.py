@@ -6,9 +6,9 @@ The agent's configuration goes last, so that an interrupted run is continued.
 from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.config.layout import Layout
-from pgctl.model.backup import Ordinal
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import State
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.members.member import State
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list
 from pgctl.setup.facts import ENTRY_FILES, UNITS, Server
 from pgctl.setup.proxy import programs

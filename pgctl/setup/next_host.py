@@ -6,7 +6,8 @@ from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
-from pgctl.model import addresses, join_tokens
+from pgctl.model.stored import join_tokens
+from pgctl.model.values import addresses
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds

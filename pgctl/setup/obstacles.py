@@ -5,11 +5,11 @@ from shlex import quote
 
 from pgctl.config.distribution import Family, System
 from pgctl.config.layout import Layout
-from pgctl.model import memory_limits
-from pgctl.model.backup import is_older, pgbackrest_needed
-from pgctl.model.values import etcd_status
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.features.backups import is_older, pgbackrest_needed
+from pgctl.model.reports import etcd_status
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings import memory_limits
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.units import show_bytes, show_list
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 from pgctl.setup.facts import Adoptee, Directory, Host, Needs, Obstacle, ProxyHost, Server

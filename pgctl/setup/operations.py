@@ -2,9 +2,9 @@
 
 from typing import Annotated, NamedTuple
 
-from pgctl.model.values import proxy as proxy_setting
-from pgctl.model.values.etcd_status import EtcdHost
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.reports.etcd_status import EtcdHost
+from pgctl.model.settings import proxy_setting
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.rest.bodies import Format
 from pgctl.rest.operation import DOCUMENT, DryRun, Level, Operation
 from pgctl.setup import admission

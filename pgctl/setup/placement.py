@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.model.documents import tags as tag_documents
-from pgctl.model.member import Tags, nothing
+from pgctl.model.members.member import Tags, nothing
 from pgctl.primitives import spelling
 from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import parse_bool, parse_duration, parse_int

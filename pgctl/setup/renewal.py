@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 from pgctl.config.layout import Layout
 from pgctl.config.sections import Configuration
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates

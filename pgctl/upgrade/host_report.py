@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
-from pgctl.model.member import RejectedParameter
-from pgctl.model.upgrade import FORMAT
+from pgctl.model.features.upgrade import FORMAT
+from pgctl.model.members.member import RejectedParameter
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model.upgrade import SLOTS
+from pgctl.model.features.upgrade import SLOTS
 
 _NEW_ACLITEM = 16
 """The first version with the new storage format of the type aclitem."""

@@ -2,7 +2,7 @@
 
 from typing import Annotated, NamedTuple
 
-from pgctl.model.upgrade import BACK, IN_PLACE, LIVE
+from pgctl.model.features.upgrade import BACK, IN_PLACE, LIVE
 from pgctl.rest.bodies import Format
 from pgctl.rest.operation import NO_BODY, DryRun, Level, Operation
 from pgctl.upgrade.host_report import read_host_report, write_host_report

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 import pgctl
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.units import show_list
 
 _RENEWALS = {

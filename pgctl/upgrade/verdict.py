@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from pgctl.model import upgrade_status
+from pgctl.model.overview import upgrade_status
 from pgctl.primitives.units import show_list
 from pgctl.setup.proxy import behaviours
 from pgctl.upgrade import outdated

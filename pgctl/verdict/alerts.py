@@ -17,10 +17,11 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model import event_text, membership
-from pgctl.model.events import STOPS, Event
-from pgctl.model.member import State
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.event_history import event_text
+from pgctl.model.event_history.events import STOPS, Event
+from pgctl.model.members.member import State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Backoff

@@ -2,10 +2,11 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from pgctl.model import membership, states
-from pgctl.model.expectations import Expected
-from pgctl.model.member import Member, State
-from pgctl.model.picture import MemberPicture, Picture, Source
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.overview.pictures import MemberPicture, Picture, Source
+from pgctl.model.stored import membership
 from pgctl.primitives.units import show_bytes, show_duration
 
 

@@ -10,10 +10,10 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import Subject
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.trials import Trial
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.reports.trials import Trial
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.stored.cluster import Cluster
 from pgctl.rest import certificates
 from pgctl.verdict import (
     accepted,

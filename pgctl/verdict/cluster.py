@@ -2,26 +2,20 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from pgctl.model import (
-    agent_advice,
-    election,
-    error_messages,
-    forecast,
-    membership,
-    restarts,
-    settings,
-    upgrade_status,
-)
-from pgctl.model.cluster import Cluster
-from pgctl.model.election import Reason
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member, Role, State, slot_name
-from pgctl.model.observations import JobProgress
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Source
-from pgctl.model.trials import Trial
-from pgctl.model.values import pair as pair_setting
+from pgctl.model.failover import election
+from pgctl.model.failover.election import Reason
+from pgctl.model.members.member import Member, Role, State, slot_name
+from pgctl.model.overview import agent_advice, forecast, restarts, upgrade_status
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.reports.trials import Trial
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.server.observations import JobProgress
+from pgctl.model.settings import pair_setting, settings_table
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
@@ -352,7 +346,7 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if held := restarts.held_by_remote_primary(cluster):
         yield Finding(held, "PostgreSQL allows no standby less than its primary has", restarts.LOWER_THERE_FIRST)
-    for fault in settings.errors(settings.plain_numbers(cluster.config or {})):
+    for fault in settings_table.errors(settings_table.plain_numbers(cluster.config or {})):
         yield Finding(
             fault, "it is in the cluster's settings, which `pgctl show-config` prints", reading.command("edit-config")
         )

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 

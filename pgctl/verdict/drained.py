@@ -3,10 +3,12 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import drains, election, failover_outcome, forecast, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Tags
+from pgctl.model.failover import election, failover_outcome
+from pgctl.model.members.member import Tags
+from pgctl.model.overview import forecast
+from pgctl.model.stored import drains, membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_moment
 from pgctl.verdict import availability
 from pgctl.verdict.finding import Finding

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pgctl.model.failover_outcome import Outcome
-from pgctl.model.promotion_losses import Kind, Loss
+from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.failover.promotion_losses import Kind, Loss
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict import promises
 from pgctl.verdict.observation import Seen

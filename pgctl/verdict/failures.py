@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import error_messages
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.member import State
+from pgctl.model.members.member import State
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 

@@ -5,14 +5,16 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import events, fast_failover, states
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
-from pgctl.model.member import Role, State
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Source
-from pgctl.model.serving import Wraparound
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event
+from pgctl.model.failover import fast_failover
+from pgctl.model.members import states
+from pgctl.model.members.member import Role, State
+from pgctl.model.overview import pictures
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.serving import Wraparound
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
 from pgctl.verdict import checks, commits, drained, kept_data, promises, promotion, proxies, quorum, scheduled, sites, trials

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Iterator
 
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict.reading import Reading
 

@@ -4,13 +4,15 @@ from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from pgctl.model import agent_advice, error_messages, membership
-from pgctl.model.error_messages import Subject
-from pgctl.model.member import Role, State
-from pgctl.model.observations import WalPositions
-from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.model.picture import Source
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.member import Role, State
+from pgctl.model.overview import agent_advice
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.observations import WalPositions
+from pgctl.model.stored import membership
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
 from pgctl.verdict import trials

@@ -4,11 +4,13 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 
-from pgctl.model import agent_links, crash_series, error_messages
-from pgctl.model.error_messages import Subject
-from pgctl.model.member import State
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import Edit, Limit, UnreachedAgent
+from pgctl.model.failover import crash_series
+from pgctl.model.members.member import State
+from pgctl.model.reports import agent_links
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.observations import Edit, Limit, UnreachedAgent
 from pgctl.primitives.units import show_bytes, show_count
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.members import NO_SPACE

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from pgctl.model import memory_limits
+from pgctl.model.settings import memory_limits
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 from pgctl.verdict.finding import Finding

@@ -9,12 +9,14 @@ from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.model import agent_advice, hazards, membership, promotion_losses, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Source
-from pgctl.model.promotion_losses import Kind, Loss
-from pgctl.model.values.dcs_servers import Health
+from pgctl.model.failover import hazards, promotion_losses, sync_eligibility
+from pgctl.model.failover.promotion_losses import Kind, Loss
+from pgctl.model.overview import agent_advice
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.dcs_servers import Health
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import accepted, drained, failures, promotion, quorum
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import hazards
-from pgctl.model.hazards import Hazard
+from pgctl.model.failover import hazards
+from pgctl.model.failover.hazards import Hazard
 from pgctl.model.values import sql_names
 from pgctl.verdict import commits
 from pgctl.verdict.finding import Finding

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator, Mapping
 
-from pgctl.model import addresses, hazards
-from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT
+from pgctl.model.failover import hazards
+from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT, WRITE_PORT
+from pgctl.model.values import addresses
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from pgctl.model.values.dcs_servers import Health
-from pgctl.model.values.etcd_status import largest
+from pgctl.model.reports.dcs_servers import Health
+from pgctl.model.reports.etcd_status import largest
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown

@@ -10,18 +10,20 @@ from typing import NamedTuple
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
 from pgctl.config.units import Unit
-from pgctl.model import agent_advice, election, events, failover_outcome, membership
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.election import Blocker, Reason
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.failover_outcome import Outcome
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Picture, Source
+from pgctl.model.event_history import events
+from pgctl.model.failover import election, failover_outcome
+from pgctl.model.failover.election import Blocker, Reason
+from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.overview import agent_advice, pictures
+from pgctl.model.overview.pictures import Picture, Source
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.failover_delay import FailoverDelay
 from pgctl.primitives.errors import Failure, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_duration
 from pgctl.verdict.finding import Finding

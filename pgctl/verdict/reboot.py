@@ -8,12 +8,14 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgctl.model import expectations, hazards, membership, request_conflicts, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import Subject
-from pgctl.model.member import State
-from pgctl.model.picture import Source
-from pgctl.model.values.dcs_servers import NOT_REPLICATED
+from pgctl.model.failover import hazards, request_conflicts, sync_eligibility
+from pgctl.model.members.member import State
+from pgctl.model.overview import expectations
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import commits, failover_forecast, failures, judge, quorum
 from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level

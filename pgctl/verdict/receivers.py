@@ -6,8 +6,8 @@ An alert holds names and messages that others have chosen. No receiver may make 
 import re
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from pgctl.model.settings.setting_types import Notify, WebhookFormat
 from pgctl.model.values import json_values
-from pgctl.model.values.setting_types import Notify, WebhookFormat
 from pgctl.primitives import quoting
 from pgctl.verdict.alerts import Alert
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import failover_checks, request_conflicts
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Stage
+from pgctl.model.failover import failover_checks, request_conflicts
+from pgctl.model.members.member import Stage
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_list, show_moment
 from pgctl.verdict.finding import Finding

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import serving
-from pgctl.model.observations import ProbeTrouble
-from pgctl.model.serving import Cause, Holder, Wraparound
+from pgctl.model.server import serving
+from pgctl.model.server.observations import ProbeTrouble
+from pgctl.model.server.serving import Cause, Holder, Wraparound
 from pgctl.primitives.units import show_bytes, show_duration
 from pgctl.verdict import members
 from pgctl.verdict.finding import Finding, Severity

@@ -7,11 +7,12 @@ If the primary is in the lost site, the election is held without the members the
 from collections.abc import Iterator, Mapping, Set
 from typing import NamedTuple
 
-from pgctl.model import failover_outcome, membership, sites, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_outcome import Outcome
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import CrossSite
+from pgctl.model.failover import failover_outcome, sites, sync_eligibility
+from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import CrossSite
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import promises
 from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading

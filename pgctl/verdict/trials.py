@@ -3,9 +3,9 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from pgctl.model import hazards
-from pgctl.model.member import State
-from pgctl.model.trials import FailedTrial, Trial
+from pgctl.model.failover import hazards
+from pgctl.model.members.member import State
+from pgctl.model.reports.trials import FailedTrial, Trial
 from pgctl.verdict import refusals
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading

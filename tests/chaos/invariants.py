@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence, Set
 from dataclasses import dataclass
 from math import inf
 
-from pgctl.model.events import Event
+from pgctl.model.event_history.events import Event
 from tests.chaos.clients import Outage
 from tests.chaos.timing import Timer
 from tests.e2e.split_brain import Span, SplitBrainDetector, overlaps

@@ -13,7 +13,7 @@ from typing import Self
 
 import psycopg2
 
-from pgctl.model import events as event_history
+from pgctl.model.event_history import events as event_history
 from tests.chaos import clients, invariants, status
 from tests.chaos.busy import Size
 from tests.chaos.busy_cluster import BusyCluster

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import psycopg2
 import pytest
 
-from pgctl.model.events import Event, Refused
+from pgctl.model.event_history.events import Event, Refused
 from tests.chaos import invariants, status
 from tests.chaos.clients import Outage
 from tests.chaos.invariants import Taken, Watch

@@ -54,7 +54,7 @@ def pure(file, table=tables.PURE):
         if not file.matches(each.files):
             continue
         for statement, _, name in source.imports(file.tree):
-            # `from pgctl.model import lsn` is the module pgctl.model.lsn; either way the prefix decides.
+            # `from pgctl.model.wal import lsns` is the module pgctl.model.wal.lsns; either way the prefix decides.
             if not _below(name, each.own) and not _below(name, each.standard):
                 yield Violation(file.path, name, statement.lineno, f"{name} is not for a file without side effects")
         for node in source.statements(file.tree):

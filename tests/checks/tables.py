@@ -285,10 +285,10 @@ HIDDEN_IMPORTS = {
     "cli/invocation.py": "only a program that is called as patronictl needs that tool's wording",
     "cli/context.py": "what asks members takes a tenth of the time of `list`, which asks the store alone",
     "cli/commands/inspect/list.py": "a table in a pipe needs neither the members' answers nor the verdict",
-    "model/picture.py": "`list` in a pipe draws it without answers, whose types are slow to import",
-    "model/agent_advice.py": "the same",
-    "model/expectations.py": "the same",
-    "model/restarts.py": "the same",
+    "model/overview/pictures.py": "`list` in a pipe draws it without answers, whose types are slow to import",
+    "model/overview/agent_advice.py": "the same",
+    "model/overview/expectations.py": "the same",
+    "model/overview/restarts.py": "the same",
     "cli/command_table.py": "a command imports what it needs, and one of many is wanted",
 }
 """The only files with an import inside a function, or for type checkers alone."""

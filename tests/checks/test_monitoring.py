@@ -10,7 +10,7 @@ import yaml
 
 from pgctl.agent.api import metrics
 from pgctl.cli import command_table
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant
 from tests.checks.source import ROOT
 from tests.contract.services import find

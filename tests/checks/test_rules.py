@@ -34,8 +34,8 @@ CASES = [
     (rules.restricted, "cli/ask.py", "raise SystemExit(1)", ["sys.exit"]),
     (rules.pure, "ha/types/view.py", "from pgctl.model import lsn\nfrom collections.abc import Set", []),
     (rules.pure, "ha/types/view.py", "import logging\nfrom pgctl.agent import jobs", ["logging", "pgctl.agent.jobs"]),
-    (rules.pure, "model/lsn.py", "from pgctl.modelling import x", ["pgctl.modelling.x"]),
-    (rules.pure, "model/lsn.py", "def f():\n    global x", ["global"]),
+    (rules.pure, "model/wal/lsns.py", "from pgctl.modelling import x", ["pgctl.modelling.x"]),
+    (rules.pure, "model/wal/lsns.py", "def f():\n    global x", ["global"]),
     (rules.pure, "agent/jobs.py", "import logging", []),
 ]
 

@@ -31,7 +31,7 @@ def test_every_file_with_a_permission_needs_it():
 
 GATED_CALLS = {
     r"\b(server|rewind)\.rewind\(": {"agent/workers/job_kinds/data.py", "postgresql/server/local.py"},
-    r"\bReplacement\(": {"agent/workers/job_kinds/data.py", "model/server_config.py"},
+    r"\bReplacement\(": {"agent/workers/job_kinds/data.py", "model/server/server_config.py"},
     r"\b_Granted\b": {"ha/irreversible.py"},
     r"\birreversible\.permit\b": {"ha/decide.py"},
     r"\.remove_remains\b": {"backup/postgresql/recover.py", "backup/postgresql/recover_beside.py"},

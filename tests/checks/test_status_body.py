@@ -4,8 +4,8 @@ import re
 
 from tests.checks import source
 
-CODEC = "model/documents/member_report.py"
-OF_OTHER_DOCUMENTS = {"config/build.py", "model/failsafe.py"}
+CODEC = "model/documents/report_document.py"
+OF_OTHER_DOCUMENTS = {"config/build.py", "model/stored/failsafe.py"}
 KEY = '"(?:pgctl|patroni|xlog|received_location|sync_state|cluster_unlocked|dcs_last_seen|failed_trials)"'
 
 

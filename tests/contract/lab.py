@@ -10,8 +10,8 @@ from typing import Protocol
 
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.view import JobState
-from pgctl.model.server import ServerState
-from pgctl.model.server_config import ServerConfig, SlotPlan
+from pgctl.model.server.server_config import ServerConfig, SlotPlan
+from pgctl.model.server.server_state import ServerState
 
 
 class Fate(Enum):

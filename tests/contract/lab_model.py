@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.view import JobState
-from pgctl.model.member import Tags
-from pgctl.model.server import ServerState
-from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
+from pgctl.model.members.member import Tags
+from pgctl.model.server.server_config import ServerConfig, SlotPlan, Upstream
+from pgctl.model.server.server_state import ServerState
 from tests.contract.lab import Commit, Fate
 from tests.sim import modes, substitutes
 from tests.sim.agent import Agent

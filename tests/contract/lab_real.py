@@ -18,8 +18,8 @@ from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.ha.types.jobs import Bootstrap, Job
 from pgctl.ha.types.view import JobState
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import ServerConfig, SlotPlan
+from pgctl.model.server.server_config import ServerConfig, SlotPlan
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives.units import Seconds
 from tests.contract.lab import Commit, Fate

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from pgctl.dcs import keys
-from pgctl.model.member import Tags
+from pgctl.model.members.member import Tags
 from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import PATIENCE
 from tests.e2e.editing import edit, section

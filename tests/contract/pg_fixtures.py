@@ -21,9 +21,9 @@ import pytest
 
 from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
-from pgctl.model.member import slot_name
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.members.member import slot_name
+from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
 from tests.contract.pg_fixtures import DYNAMIC, archiving_to, member, soon
 from tests.contract.services import wait_for
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import run
 from pgctl.postgresql.config import settings_copy
 from pgctl.primitives.units import Seconds

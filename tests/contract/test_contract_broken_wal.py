@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server_config import StopMode
-from pgctl.model.timeline import Parting
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql.process import missing_wal
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives.errors import ServerError

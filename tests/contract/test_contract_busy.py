@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.process.progress import CHECKPOINTER, ProgressDeadline
 from tests.contract.lab_real import SMALL_SEGMENTS
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast

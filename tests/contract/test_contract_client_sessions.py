@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 import psycopg2
 import pytest
 
-from pgctl.model.drains import Closing
+from pgctl.model.stored.drains import Closing
 from tests.contract.pg_fixtures import CLOCK, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.operations import staging
 from pgctl.primitives.errors import ServerError

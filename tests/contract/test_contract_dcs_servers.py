@@ -7,7 +7,7 @@ import pytest
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.values.dcs_servers import Health
+from pgctl.model.reports.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.services import wait_for

@@ -14,7 +14,7 @@ import pytest
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
-from pgctl.model.values.dcs_servers import Health
+from pgctl.model.reports.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.net import Http, Tls, json_body

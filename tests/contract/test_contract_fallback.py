@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.member import PendingParameter
-from pgctl.model.server import Phase
+from pgctl.model.members.member import PendingParameter
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon, stop_fast

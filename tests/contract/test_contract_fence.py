@@ -12,7 +12,7 @@ import pytest
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing import signals
 from pgctl.agent.fencing.fence import Fence
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon

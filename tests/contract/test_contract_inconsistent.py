@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import Credentials
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
-from pgctl.model.server_config import StopMode
-from pgctl.model.trials import Trial
+from pgctl.model.reports.trials import Trial
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds

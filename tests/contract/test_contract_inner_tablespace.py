@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server_config import Replacement
+from pgctl.model.server.server_config import Replacement
 from pgctl.postgresql.operations import remove_data, set_aside
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast
 

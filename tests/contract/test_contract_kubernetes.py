@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pgctl.dcs.store import ABSENT, Applied, Rejected
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract.kubernetes_namespace import CLOCK, LABELS, RUNNING, SOON, TTL, Namespace, applied, values

@@ -21,7 +21,7 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.client import KubernetesClient
 from pgctl.dcs.kubernetes.store import KubernetesStore
 from pgctl.dcs.store import ABSENT, Store
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract import services_kubernetes

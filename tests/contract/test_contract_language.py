@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from psycopg2.extensions import make_dsn
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.messages import complaints
 from pgctl.postgresql.messages.tail import Tail
 from pgctl.postgresql.sql import connection

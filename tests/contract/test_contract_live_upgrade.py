@@ -10,9 +10,9 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.model import lsn as lsns
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
 from pgctl.model.values import sql_names
+from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber

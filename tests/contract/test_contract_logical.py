@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server import DiskSpace, Slot
-from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_state import DiskSpace, Slot
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance

@@ -11,8 +11,8 @@ import pytest
 
 from pgctl.ha.types.jobs import Bootstrap, Clone, Job, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_config import SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_state import Phase, Slot
 from tests.contract.lab import Commit, Fate, Lab
 from tests.contract.lab_model import ModelLab
 from tests.contract.lab_real import RealLab

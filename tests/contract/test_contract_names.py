@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from pgctl.cli.session import Login, Session, SqlError
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection, SessionRefused

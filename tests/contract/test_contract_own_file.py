@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.contract.pg_fixtures import Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

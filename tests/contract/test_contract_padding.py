@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model import holdups
+from pgctl.model.failover import holdups
 from pgctl.postgresql.wal import padding
 from tests.contract.pg_fixtures import DYNAMIC, member, stop_fast
 

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from pgctl.model.values import parameter_names
+from pgctl.model.settings import parameter_names
 
 # What a member sets itself, or only a recovery takes.
 NOT_OFFERED = {

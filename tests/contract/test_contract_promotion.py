@@ -9,8 +9,8 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.ha.types.jobs import Promote
-from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.process import controldata
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon

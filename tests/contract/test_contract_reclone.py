@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.clone_plan import Volume
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Replacement
+from pgctl.model.server.clone_plan import Volume
+from pgctl.model.server.server_config import Replacement
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import clone, disk_space, replaced_data, source_size, staging
 from pgctl.primitives.errors import ServerError

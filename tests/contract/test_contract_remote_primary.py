@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
 from pgctl.pair.agent import remote_primary
 from pgctl.pair.cli import remote
 from pgctl.primitives.errors import RequestRefused

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.values import parameter_durations
+from pgctl.model.settings import parameter_durations
 from tests.contract.pg_fixtures import member
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.timeline import Parting, Switch, TimelineHistory
+from pgctl.model.wal.timelines import Parting, Switch, TimelineHistory
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.errors import ServerError

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import BootstrapSection, Credentials
-from pgctl.model import timeline as timelines
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter
-from pgctl.model.server import ControlData, Phase
-from pgctl.model.server_config import Replacement, SlotPlan, StopMode, WantedSlot
+from pgctl.model.members.member import PendingParameter
+from pgctl.model.server.server_config import Replacement, SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_state import ControlData, Phase
+from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging

@@ -11,9 +11,9 @@ import psycopg2
 import pytest
 
 from pgctl.agent.collectors import proxies
-from pgctl.model.server import Phase
-from pgctl.model.serving import ID_LIMIT, Cause, Holder
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.server.server_state import Phase
+from pgctl.model.server.serving import ID_LIMIT, Cause, Holder
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.postgresql.sql import connection, observations, queries, wraparound

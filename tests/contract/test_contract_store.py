@@ -12,7 +12,7 @@ import pytest
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.primitives.units import Seconds

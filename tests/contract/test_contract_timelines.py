@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model import lsn as lsns
-from pgctl.model.server import Phase
-from pgctl.model.server_config import KnownTimelines, StopMode
-from pgctl.model.timeline import Parting, TimelineHistory
+from pgctl.model.server.server_config import KnownTimelines, StopMode
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal import lsns
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, archiving_to, member, soon, stop_fast
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import programs
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds

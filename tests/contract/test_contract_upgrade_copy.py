@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.wiring import FEATURES
-from pgctl.model.server import DiskSpace, Phase
+from pgctl.model.server.server_state import DiskSpace, Phase
 from pgctl.postgresql import files
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.upgrade.agent import on_server

@@ -10,7 +10,7 @@ import psycopg2
 import pytest
 from psycopg2.extensions import make_dsn
 
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, WalEnd
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, WalEnd
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast
 

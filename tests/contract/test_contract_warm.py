@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model.hot_pages import CHUNK_BYTES
+from pgctl.model.server.hot_pages import CHUNK_BYTES
 from pgctl.postgresql import run
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.operations.analyze import Analysis

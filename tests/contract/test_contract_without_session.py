@@ -9,8 +9,8 @@ import psycopg2
 import pytest
 
 from pgctl.config.sections import Credentials
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.server import Server
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, Member, all_connections_taken, member, soon, stop_fast

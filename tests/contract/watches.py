@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 
 from pgctl.dcs.store import Store
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 from tests.contract.services import PATIENCE, wait_for

@@ -9,24 +9,24 @@ from pgctl.config.sections import RestSection
 from pgctl.config.units import Unit
 from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
-from pgctl.model.backup import BackupState, RepositoryState, Run
-from pgctl.model.cluster import Cluster, Status
-from pgctl.model.drains import Drain
-from pgctl.model.events import Event, Journal, Reported
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import BackendCrashes, PendingParameter, Role
-from pgctl.model.member_report import NO_REPORT, MemberReport
-from pgctl.model.partner import Link, Report, write_link
-from pgctl.model.peer_status import AccessProblem
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.settings import read as read_settings
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.pair import Address, Pair, Term
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.features.backups import BackupState, RepositoryState, Run
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import BackendCrashes, PendingParameter, Role
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
+from pgctl.model.reports.partner import Link, Report, write_link
+from pgctl.model.reports.peer_status import AccessProblem
+from pgctl.model.settings.pair_setting import Address, Pair, Term
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.settings.settings_table import read as read_settings
+from pgctl.model.stored.cluster import Cluster, Status
+from pgctl.model.stored.drains import Drain
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
 from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.cli.output.messages import wrap_line
-from pgctl.model import event_text, leader_change
-from pgctl.model.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
+from pgctl.model.event_history import event_text, leader_change
+from pgctl.model.event_history.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
 from pgctl.verdict import checks, judge
 from pgctl.verdict.finding import Finding
 from tests.docs.finding_examples import EXAMPLES

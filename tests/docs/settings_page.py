@@ -1,8 +1,7 @@
 """The page of settings, from their table."""
 
-from pgctl.model import settings
-from pgctl.model.values import managed_parameters
-from pgctl.model.values.setting_types import MOST, shown
+from pgctl.model.settings import managed_parameters, settings_table
+from pgctl.model.settings.setting_types import MOST, shown
 
 HEAD = """# Cluster-wide settings
 
@@ -55,11 +54,11 @@ OTHERS = """\
 def page() -> str:
     """The tables for the reference, in Markdown."""
     lines = [HEAD]
-    for row in settings.TABLE:
+    for row in settings_table.TABLE:
         older = f" (older name: {', '.join(f'`{name}`' for name in row.older)})" if row.older else ""
-        new = f"**{shown(settings.NEW_CLUSTER[row.name])}**" if row.name in settings.NEW_CLUSTER else ""
-        if row.name in settings.NEW_WITH_SITES:
-            new = f"**{shown(settings.NEW_WITH_SITES[row.name])}**, if its first member has a site"
+        new = f"**{shown(settings_table.NEW_CLUSTER[row.name])}**" if row.name in settings_table.NEW_CLUSTER else ""
+        if row.name in settings_table.NEW_WITH_SITES:
+            new = f"**{shown(settings_table.NEW_WITH_SITES[row.name])}**, if its first member has a site"
         values = f"{shown(row.default)} | {new} | {_range(row)}"
         lines.append(f"| `{row.name}` | {row.kind} | {values} | {_meaning(row)}{older} |")
     lines.append(PARAMETERS)
@@ -69,12 +68,12 @@ def page() -> str:
     return "\n".join([*lines, OTHERS])
 
 
-def _meaning(row: settings.Setting) -> str:
+def _meaning(row: settings_table.Setting) -> str:
     former = f"earlier builds behaved as with `{_FORMER[row.name]}`" if row.name in _FORMER else ""
     return "; ".join(filter(None, (row.meaning, _NOTES.get(row.name), former)))
 
 
-def _range(row: settings.Setting) -> str:
+def _range(row: settings_table.Setting) -> str:
     most = MOST.get(row.kind)
     limit = {2**31 - 1: "2³¹-1", 2**63 - 1: "2⁶³-1"}.get(most, most)
     return "" if row.minimum is None else f"{row.minimum} to {limit}" if most else f"{row.minimum} or more"

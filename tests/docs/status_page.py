@@ -5,8 +5,8 @@ import inspect
 from itertools import pairwise
 from typing import get_args
 
-from pgctl.model.documents import member_report as document
-from pgctl.model.member_report import MemberReport
+from pgctl.model.documents import report_document
+from pgctl.model.reports.member_report import MemberReport
 from tests.docs.rule_pages import GENERATED
 
 _HEAD = """# Fields of the status document
@@ -26,7 +26,7 @@ _SECTIONS = {
 def page() -> str:
     lines = [GENERATED, "", _HEAD]
     meanings = _docstrings()
-    for field in document._fields():
+    for field in report_document._fields():
         if field.name in _SECTIONS:
             lines += ["", f"## {_SECTIONS[field.name]}", "", "| field | meaning | its fields |", "|---|---|---|"]
         assert field.name in meanings, f"give MemberReport.{field.name} a docstring"
@@ -47,6 +47,6 @@ def _docstrings() -> dict[str, str]:
 
 def _inner_fields(kind) -> list[str]:
     """Returns the fields of the record in a type, unless the codec gives that a form of its own."""
-    if kind in document._FORMS:
+    if kind in report_document._FORMS:
         return []
     return list(getattr(kind, "_fields", ())) or [name for each in get_args(kind) for name in _inner_fields(each)]

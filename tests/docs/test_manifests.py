@@ -4,7 +4,7 @@ from pathlib import Path
 
 import yaml
 
-from pgctl.model import settings
+from pgctl.model.settings import settings_table
 from pgctl.setup import defaults
 
 ROOT = Path(__file__).parents[2]
@@ -40,7 +40,7 @@ def begins_with() -> dict:
 
 
 def test_the_cluster_begins_like_any_other():
-    assert {name: value for name, value in begins_with().items() if name != "postgresql"} == settings.NEW_CLUSTER
+    assert {name: value for name, value in begins_with().items() if name != "postgresql"} == settings_table.NEW_CLUSTER
 
 
 def test_the_agents_roles_are_admitted_as_on_hosts():

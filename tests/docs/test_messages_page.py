@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.ha.types.jobs import Job
-from pgctl.model import event_text, events, leader_change
+from pgctl.model.event_history import event_text, events, leader_change
 from tests.docs import messages_page
 from tests.docs.finding_examples import EXAMPLES
 from tests.docs.messages_page import EVENTS

@@ -16,7 +16,7 @@ from pgctl.agent.api.server import RestServer
 from pgctl.config import build, sample
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
 from pgctl.model.values import merge
 from pgctl.primitives.errors import PeerError
 from pgctl.primitives.units import Seconds

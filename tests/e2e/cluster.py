@@ -27,10 +27,10 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.model import lsn as lsns
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster as State
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster as State
+from pgctl.model.wal import lsns
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant, Seconds

@@ -19,7 +19,7 @@ import click
 import psycopg2
 from psycopg2.extensions import connection as Connection
 
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.setup.configuration import ETCD_SETTINGS, ETCD_TIMERS
 from tests import process
 from tests.contract import services

@@ -21,7 +21,7 @@ import yaml
 
 from pgctl.cli.demo import plan as plans
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.cluster import Cluster as State
+from pgctl.model.stored.cluster import Cluster as State
 from pgctl.primitives.units import Seconds
 from tests import process
 from tests.contract.certificates import Authority

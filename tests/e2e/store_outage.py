@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from tests.contract.proxy import Proxy, proxy
 from tests.e2e.cluster import START, Cluster
 from tests.e2e.editing import edit

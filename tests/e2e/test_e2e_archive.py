@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.backup import continuity
-from pgctl.model import timeline as timelines
+from pgctl.model.wal import timelines
 from tests.e2e import archive
 from tests.e2e.editing import edit
 from tests.e2e.recovery import drop_a_table, open_socket

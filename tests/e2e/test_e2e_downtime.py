@@ -10,8 +10,8 @@ from datetime import datetime
 import pytest
 
 from pgctl.ha.reporting.downtime import UNNOTICED
-from pgctl.model import events
-from pgctl.model.events import Event
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event
 from tests.chaos import clients, invariants
 from tests.chaos.clients import Pulse
 from tests.e2e.cluster import Cluster

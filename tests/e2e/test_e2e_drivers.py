@@ -18,7 +18,7 @@ from pgctl.cli.connection_strings import Destination
 from pgctl.cli.demo.plan import SUPERUSER
 from pgctl.cli.session import Login
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup import ca, host
 from pgctl.setup.proxy import programs
 from pgctl.upgrade.cli import proxies

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import urllib3
 
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.primitives.units import Seconds
 from tests.contract.proxy import Proxy
 from tests.e2e import cluster as clusters

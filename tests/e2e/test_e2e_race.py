@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.member import State
+from pgctl.model.members.member import State
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import tag
 from tests.e2e.split_brain import SplitBrainDetector

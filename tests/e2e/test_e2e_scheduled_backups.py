@@ -13,7 +13,7 @@ import pytest
 from pgctl.backup import contents, origin
 from pgctl.backup import repository as repositories
 from pgctl.backup import service as services
-from pgctl.model.backup import pgbackrest_needed
+from pgctl.model.features.backups import pgbackrest_needed
 from pgctl.postgresql.config import own_file
 from tests.e2e import storage
 from tests.e2e.backups import LONG, archive_all, backup, data_dir, listing, own_directory, rows, settings, state

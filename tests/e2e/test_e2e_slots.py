@@ -9,7 +9,7 @@ from contextlib import suppress
 import psycopg2
 import pytest
 
-from pgctl.model import lsn
+from pgctl.model.wal import lsns
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import QUICK, Cluster
 
@@ -111,7 +111,7 @@ def _cycles(consumer: Consumer) -> None:
     cluster = consumer.cluster
     consumer.insert(1)
     text = str(cluster.query(cluster.wait_leader(), "SELECT pg_current_wal_lsn()")[0][0])
-    now = lsn.parse(text)
+    now = lsns.parse(text)
 
     def looked() -> bool:
         return all((member := cluster.member(name)) and (member.xlog_location or 0) >= now for name in cluster.replicas())

@@ -8,7 +8,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.live_upgrade import begin, first, version

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
 from pgctl.postgresql.programs import places
 from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build

@@ -18,8 +18,8 @@ import pytest
 from psycopg2.extensions import connection as Connection
 from psycopg2.extensions import cursor as Cursor
 
-from pgctl.model import membership
-from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.model.features.upgrade import Step, UpgradePlan
+from pgctl.model.stored import membership
 from tests.e2e.cluster import Cluster
 from tests.e2e.live_upgrade import version
 from tests.e2e.upgrading import all_hosts, left_over, prepare_live

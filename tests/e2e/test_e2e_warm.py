@@ -5,7 +5,7 @@ import re
 import pytest
 
 from pgctl.config import local
-from pgctl.model.hot_pages import MOST_REGIONS, Region
+from pgctl.model.server.hot_pages import MOST_REGIONS, Region
 from pgctl.rest.client import ApiCall, MemberClient
 from tests.e2e.cluster import PATIENCE
 from tests.e2e.conftest import Build

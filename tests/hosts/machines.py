@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from tests.hosts import snapshots
 from tests.hosts.shell import PATIENCE, Failed, Shell, log, wait_for
 

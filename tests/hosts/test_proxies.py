@@ -5,7 +5,7 @@ While clients cannot write through them, the cluster is not healthy.
 
 import re
 
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from tests.hosts.machines import PROXIES, TWO_HOSTS, password_in
 from tests.hosts.shell import log, wait_for
 

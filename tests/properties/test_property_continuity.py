@@ -8,7 +8,7 @@ from pgctl.backup import continuity
 from pgctl.backup.continuity import Hole
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 SIZE = 1 << 30  # four segments for each high part of a name, so that names carry over often
 LAST = 14

@@ -10,9 +10,9 @@ from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs as j
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase
-from pgctl.model.settings import SyncMode
-from pgctl.model.sync import parse_sync_names
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.sync import parse_sync_names
 from tests.properties.together import Properties
 from tests.properties.views import views
 

@@ -21,10 +21,11 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.cli.commands.control import edit_config
 from pgctl.cli.output import formats, times
 from pgctl.config import dcs_url
-from pgctl.model import addresses, settings, sync
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.sync import SyncNames
-from pgctl.model.values import json_values, managed_parameters, plain_values, postgresql_section
+from pgctl.model.documents import cluster_documents
+from pgctl.model.settings import managed_parameters, postgresql_section, settings_table
+from pgctl.model.stored import sync
+from pgctl.model.stored.sync import SyncNames
+from pgctl.model.values import addresses, json_values, plain_values
 from pgctl.primitives import units
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, UsageError
@@ -69,7 +70,7 @@ PARAMETERS = st.dictionaries(NAMES, NUMBERS, max_size=3)
 DOCUMENTS = st.fixed_dictionaries(
     {},
     optional={
-        **{row.name: NUMBERS for row in settings.TABLE if row.name != "postgresql"},
+        **{row.name: NUMBERS for row in settings_table.TABLE if row.name != "postgresql"},
         "postgresql": st.fixed_dictionaries({}, optional={"parameters": PARAMETERS, "pg_hba": st.lists(ODD_TEXTS)}),
     },
 )
@@ -77,13 +78,13 @@ DOCUMENTS = st.fixed_dictionaries(
 
 @given(DOCUMENTS, DOCUMENTS)
 def test_settings_in_force_can_be_used_and_written(first: dict[str, object], second: dict[str, object]) -> None:
-    before, _ = settings.read(first)
-    found, _ = settings.read(second, before)
-    in_force = {name: getattr(found, name) for name in settings.BY_NAME if name != "standby_cluster"}
+    before, _ = settings_table.read(first)
+    found, _ = settings_table.read(second, before)
+    in_force = {name: getattr(found, name) for name in settings_table.BY_NAME if name != "standby_cluster"}
     assert not list(plain_values.errors(in_force))
     json_values.dump(in_force).encode()
-    if not settings.unusable(second):
-        assert not [note for note in settings.errors(second) if "which is no" in note]
+    if not settings_table.unusable(second):
+        assert not [note for note in settings_table.errors(second) if "which is no" in note]
 
 
 # --- what people write, and certificates ------------------------------------------------------------------------------

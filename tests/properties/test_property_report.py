@@ -7,12 +7,12 @@ from typing import get_args, get_origin
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pgctl.model.documents import member_report
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter, ScheduledRestart
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import Lag, WalPositions
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import PendingParameter, ScheduledRestart
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import Lag, WalPositions
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.rest import schema
 
 WORDS = st.sampled_from(("a", 'ü "b"', "7"))
@@ -68,11 +68,11 @@ REPORTS = values_of(MemberReport).map(
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(REPORTS)
 def test_a_report_is_read_as_it_was_written(report):
-    body = json.loads(json.dumps(member_report.write(report)))
-    read = member_report.read(body)
+    body = json.loads(json.dumps(report_document.write(report)))
+    read = report_document.read(body)
     for name, value in report._asdict().items():
         assert not getattr(read, name) if value is None else getattr(read, name) == value, name
-    assert member_report.write(read) == body
+    assert report_document.write(read) == body
 
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
@@ -83,4 +83,4 @@ def test_values_of_any_type_are_read_without_an_error(report, junk, depth):
             return {key: spoiled(each, depth - 1) for key, each in value.items()}
         return [spoiled(each, depth - 1) for each in value] if depth and isinstance(value, list) else junk
 
-    assert schema.read_status("a", json.dumps(spoiled(member_report.write(report), depth))).answered
+    assert schema.read_status("a", json.dumps(spoiled(report_document.write(report), depth))).answered

@@ -8,10 +8,10 @@ from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View, was_read
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import slot_name
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import LogicalPlan, Upstream
+from pgctl.model.members.member import slot_name
+from pgctl.model.server.server_config import LogicalPlan, Upstream
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.wal.lsns import Lsn
 from tests.properties.together import Properties
 from tests.properties.views import lsns, views
 

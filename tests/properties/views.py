@@ -18,18 +18,18 @@ from pgctl.ha.types import jobs as j
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role, State, Tags
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import ControlData, Phase, Postmaster, ServerState, WalSender
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.members.member import Member, MemberName, Role, State, Tags
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import ControlData, Phase, Postmaster, ServerState, WalSender
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 
 NAMES = ("a", "b", "c")

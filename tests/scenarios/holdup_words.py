@@ -26,10 +26,10 @@ from pgctl.ha.replication.outdated_dcs import Outdated
 from pgctl.ha.replication.replay_progress import Standstill
 from pgctl.ha.sync.slow import AwaitedPosition, Confirmations
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import lsn as lsns
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import KeptNames
+from pgctl.model.server.server_state import KeptNames
+from pgctl.model.wal import lsns
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 
 NOW = 1000.0
 

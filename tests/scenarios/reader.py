@@ -103,17 +103,13 @@ from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.events import BY_AGENT_EXIT
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, HistoryLine, TimelineClaim
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
-from pgctl.model.partner import Contact
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import (
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.features.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.members.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
+from pgctl.model.reports.partner import Contact
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import LogicalResult, ServerConfig
+from pgctl.model.server.server_state import (
     UNANSWERED,
     UNKNOWN_END,
     ControlData,
@@ -126,11 +122,15 @@ from pgctl.model.server import (
     WalEnd,
     WalSender,
 )
-from pgctl.model.server_config import LogicalResult, ServerConfig
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.model.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal import lsns
+from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 from tests.scenarios import holdup_words, host_loss_words, serving_words, timeline_words
 

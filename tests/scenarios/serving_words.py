@@ -12,8 +12,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import serving
-from pgctl.model.events import Event, Journal
-from pgctl.model.serving import Cause, FailedProbe, ProbeResult
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.server.serving import Cause, FailedProbe, ProbeResult
 
 NOW, WALL = 1000.0, 1_700_000_000.0
 

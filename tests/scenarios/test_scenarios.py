@@ -12,10 +12,10 @@ from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs
 from pgctl.ha.types.view import Decision, JobState, ReinitRequest
-from pgctl.model import event_text, leader_change
-from pgctl.model import lsn as lsns
-from pgctl.model.events import STOPS, Journal
-from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
+from pgctl.model.event_history import event_text, leader_change
+from pgctl.model.event_history.events import STOPS, Journal
+from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan
+from pgctl.model.wal import lsns
 from tests.scenarios import play, reader
 
 

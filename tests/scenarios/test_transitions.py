@@ -4,7 +4,7 @@ import pytest
 
 from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.ha.types import effects, jobs
-from pgctl.model.server import RUNNING, Phase
+from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.postgresql.server.transitions import ALLOWED, Operation
 from tests.scenarios import play, reader
 

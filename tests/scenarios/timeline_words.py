@@ -8,9 +8,9 @@ to-recover 'recovery_target_time = 1'          an operator restored a backup her
 
 from dataclasses import replace
 
-from pgctl.model import lsn as lsns
-from pgctl.model.server import RestoredBackup
-from pgctl.model.timeline import Parting, Switch, TimelineHistory
+from pgctl.model.server.server_state import RestoredBackup
+from pgctl.model.wal import lsns
+from pgctl.model.wal.timelines import Parting, Switch, TimelineHistory
 
 
 def parted(draft, words):

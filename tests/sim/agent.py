@@ -17,8 +17,8 @@ from pgctl.config.sections import (
 )
 from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.ha.types.view import View
-from pgctl.model.failsafe import Promise
-from pgctl.model.settings import Settings
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.failsafe import Promise
 from tests.sim import network, task_model
 from tests.sim.dcs_model import MemberStore
 from tests.sim.fence_model import HostFence

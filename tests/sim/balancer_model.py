@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pgctl.model.values.proxy import READ_CHECK
+from pgctl.model.settings.proxy_setting import READ_CHECK
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall
 from tests.sim import network

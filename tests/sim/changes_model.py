@@ -8,7 +8,7 @@ Source: PostgreSQL 15, 27.4.3 (Administrator's Overview); `pgctl/postgresql/conf
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pgctl.model.member import FailedStart, PendingParameter
+from pgctl.model.members.member import FailedStart, PendingParameter
 
 SIZE = "shared_buffers"
 LIMIT = "max_connections"

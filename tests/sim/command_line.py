@@ -21,7 +21,7 @@ from pgctl.config.layout import Layout
 from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import Listener, Snapshot, Store, WriteResult
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.net import Response
 from pgctl.primitives.units import Seconds

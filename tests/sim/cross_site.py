@@ -3,7 +3,7 @@
 import random
 from dataclasses import replace
 
-from pgctl.model.settings import CrossSite
+from pgctl.model.settings.settings_table import CrossSite
 from tests.sim.generators import Plan
 from tests.sim.modes import Mode
 from tests.sim.record import Record

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from pgctl.dcs import keys
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.dcs.store import NO_GUARD, Applied, Item, Listener, Snapshot, WriteResult
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import NoReply, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import InprocStore

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from pgctl.model.sync import SyncState
+from pgctl.model.stored.sync import SyncState
 from tests.sim.example_records import A_LEADS, FAILOVER, record
 from tests.sim.modes import KEPT, Mode
 from tests.sim.record import (

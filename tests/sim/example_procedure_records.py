@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.sim.checks import procedures
 from tests.sim.example_records import A_LEADS, record
 from tests.sim.record_procedures import AdviceFollowed, ChangeTried, Cost, Effect, MemberSight, Ran, Sight, SwitchedOff

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from pgctl.model import events as journal
-from pgctl.model.events import Journal
-from pgctl.model.sync import SyncState
+from pgctl.model.event_history import events as journal
+from pgctl.model.event_history.events import Journal
+from pgctl.model.stored.sync import SyncState
 from tests.sim import checkers
 from tests.sim.checkers import Result
 from tests.sim.modes import Mode

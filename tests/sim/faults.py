@@ -11,7 +11,7 @@ from functools import partial
 from pgctl.agent.fencing.record import FenceRecord
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, StartJob, WriteSync
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Seconds
 from tests.sim import agent, generators, modes, stored, workload_model
 from tests.sim.generators import Act

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field, replace
 
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.replication.remote_primary import NAME as REMOTE
-from pgctl.model.cluster import Revision
 from pgctl.model.documents import tags as tag_documents
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
 from tests.sim import checkers, shortcuts, spread, stored, substitutes, swarm

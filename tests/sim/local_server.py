@@ -11,16 +11,14 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, Self
 
-from pgctl.model import permission as permissions
-from pgctl.model.clone_plan import ClonePlan
-from pgctl.model.drains import Closing, Sessions
-from pgctl.model.events import LostWal
-from pgctl.model.holdups import CHECKPOINT_STEP
-from pgctl.model.hot_pages import Region
-from pgctl.model.member import FailedStart
-from pgctl.model.permission import Permission, Removal
-from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
-from pgctl.model.server_config import (
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.failover.holdups import CHECKPOINT_STEP
+from pgctl.model.members.member import FailedStart
+from pgctl.model.server import permissions
+from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.hot_pages import Region
+from pgctl.model.server.permissions import Permission, Removal
+from pgctl.model.server.server_config import (
     ChangeForecast,
     LogicalPlan,
     LogicalResult,
@@ -30,8 +28,10 @@ from pgctl.model.server_config import (
     StopMode,
     Upstream,
 )
-from pgctl.model.serving import Cause
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
+from pgctl.model.server.serving import Cause
+from pgctl.model.stored.drains import Closing, Sessions
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.holdups import Ended

@@ -6,9 +6,9 @@ replayed. Slots that are copied (15) or kept in step by the server (17) are not 
 
 from typing import Any
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import LogicalPlan
+from pgctl.model.server.server_config import LogicalPlan
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.wal.lsns import Lsn
 
 FEED = "feed"
 BEHIND = 20

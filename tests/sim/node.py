@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from pgctl.ha.types.view import Lease
-from pgctl.model.cluster import Revision
-from pgctl.model.member import MemberName, Tags
-from pgctl.model.server import Phase
+from pgctl.model.members.member import MemberName, Tags
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.units import Instant
 from tests.sim import stored
 from tests.sim.agent import Agent, PromiseFile

@@ -14,9 +14,9 @@ from pgctl.ha.failover.request import Handover
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Rebuild, Restart, Rewind, Stop
 from pgctl.ha.types.view import Decision, View
-from pgctl.model.cluster import Revision
-from pgctl.model.member import Stage
-from pgctl.model.server import Phase
+from pgctl.model.members.member import Stage
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import PgctlError
 from pgctl.upgrade.rules.jobs import FollowUpgrade
 from tests.sim import scheduler, spread, stored

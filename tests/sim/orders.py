@@ -8,10 +8,10 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member, MemberName, State
-from pgctl.model.server import Phase
-from pgctl.model.upgrade import BACK, IN_PLACE, LIVE, Step
+from pgctl.model.features.upgrade import BACK, IN_PLACE, LIVE, Step
+from pgctl.model.members.member import Member, MemberName, State
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall

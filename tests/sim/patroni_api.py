@@ -9,8 +9,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pgctl.dcs import keys
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.settings import SyncMode
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.values import merge
 from pgctl.primitives.net import Response
 from pgctl.primitives.units import version_number

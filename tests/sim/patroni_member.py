@@ -13,9 +13,9 @@ from pgctl.agent.api import status as api_status
 from pgctl.dcs import keys
 from pgctl.dcs.store import Item, Snapshot
 from pgctl.ha.types.jobs import Promote, Restart
-from pgctl.model.cluster import Revision
-from pgctl.model.member import State
-from pgctl.model.server import Phase
+from pgctl.model.members.member import State
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Revision
 from tests.sim import patroni_model, stored
 
 LOOKS_EVERY = 0.1

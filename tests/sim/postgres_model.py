@@ -15,9 +15,8 @@ server ends hears nothing: its commit is written, and was never acknowledged.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from pgctl.model.history import History
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import (
+from pgctl.model.server.server_config import ServerConfig, SlotPlan, Upstream
+from pgctl.model.server.server_state import (
     ControlData,
     KeptNames,
     Phase,
@@ -30,8 +29,9 @@ from pgctl.model.server import (
     WalEnd,
     WalSender,
 )
-from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal.history import History
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
 from tests.sim.changes_model import Changes
 from tests.sim.sync_names_model import SyncNames

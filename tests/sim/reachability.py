@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import combinations
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
 from tests.sim import spread
 from tests.sim.node import Node

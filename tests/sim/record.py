@@ -6,9 +6,9 @@ Instants are the world's true time in seconds; positions are counts of log recor
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from pgctl.model.events import Journal
-from pgctl.model.history import History
-from pgctl.model.sync import SyncState
+from pgctl.model.event_history.events import Journal
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History
 from tests.sim.modes import Mode
 from tests.sim.record_agents import AgentEvent
 from tests.sim.record_procedures import ProcedureEvent

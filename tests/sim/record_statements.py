@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 
 LIST = "list"
 LIST_FOR_PEOPLE = "list on a terminal"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from pgctl.ha.replication.remote_primary import NAME
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.sim.postgres_model import Server
 
 IDENTIFIER = "7000000000000000042"

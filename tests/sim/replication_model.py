@@ -17,8 +17,8 @@ xlogrecovery.c (WaitForWALToBecomeAvailable: what a promotion ends).
 from collections.abc import Iterable
 from typing import Any
 
-from pgctl.model.server import WalSender
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import WalSender
 from tests.sim import logical_model
 from tests.sim.postgres_model import Server, position
 from tests.sim.record import DivergedFollowed

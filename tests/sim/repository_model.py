@@ -6,7 +6,7 @@ from typing import Any
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup.postgresql.catch_up import SILENT_AFTER
 from pgctl.ha.types.jobs import ReplayRepositories
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.primitives.errors import ServerError
 from tests.sim import replication_model
 from tests.sim.postgres_model import Server

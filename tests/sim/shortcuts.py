@@ -14,8 +14,11 @@ from unittest.mock import patch
 
 import pgctl.agent.wiring  # noqa: F401 - so that all modules of the agent are loaded below
 from pgctl.dcs import keys
-from pgctl.model import events, member, settings, sync
-from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import events
+from pgctl.model.members import member
+from pgctl.model.settings import settings_table
+from pgctl.model.stored import sync
 
 
 @lru_cache(100)
@@ -43,7 +46,7 @@ _FASTER = {
     id(member.slot_name): lru_cache(100)(member.slot_name),
     id(sync.cut): lru_cache(100)(sync.cut),
 }
-_taken = lru_cache(2000)(lambda text, take=settings._take: take(json.loads(text)))
+_taken = lru_cache(2000)(lambda text, take=settings_table._take: take(json.loads(text)))
 _CACHED = (
     *(
         (module, name, _FASTER[id(value)])
@@ -54,7 +57,7 @@ _CACHED = (
     ),
     (events, "read", lru_cache(500)(events.read)),
     (keys, "member_name", lru_cache(200)(keys.member_name)),
-    (settings, "_take", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),
+    (settings_table, "_take", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),
     *(
         (cluster_documents, name, lru_cache(2000)(reader))
         for name, reader in inspect.getmembers(cluster_documents, inspect.isfunction)

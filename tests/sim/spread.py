@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.sim.modes import Mode
 from tests.sim.record import WritesBegan
 

@@ -23,10 +23,10 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import keys, retry
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Positions
-from pgctl.model.values.dcs_servers import NOT_REPLICATED
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.server_state import Positions
 from pgctl.primitives import threads
 from pgctl.primitives.errors import NotSent, ServerError, StoreUnreachable
 from pgctl.primitives.net import Response

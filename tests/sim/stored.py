@@ -1,11 +1,12 @@
 """What the store holds, as the checkers' record tells of it: a look from outside, without a member's way to the store."""
 
 from pgctl.dcs import keys
-from pgctl.model import events, settings
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History
-from pgctl.model.sync import SyncState
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import events
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History
 from tests.inproc import SharedStore
 
 
@@ -48,8 +49,8 @@ def strict(shared_store: SharedStore) -> object:
     return config.get("synchronous_mode_strict")
 
 
-def read_settings(shared_store: SharedStore) -> settings.Settings:
-    return settings.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
+def read_settings(shared_store: SharedStore) -> settings_table.Settings:
+    return settings_table.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
 
 
 def ttl(shared_store: SharedStore) -> float:

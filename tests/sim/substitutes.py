@@ -22,7 +22,7 @@ from pgctl.agent.fencing import guard, record, signals
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives import http_connection, resolver, threads
 from pgctl.setup.cli import votes
 from pgctl.upgrade.agent import jobs as upgrade_jobs

@@ -14,7 +14,7 @@ from pgctl.agent import wiring
 from pgctl.agent.collectors import databases, host, logins, proxies, server_log
 from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
-from pgctl.model.values.etcd_status import EtcdHost
+from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.errors import ServerError
 from pgctl.setup import etcd_program
 from pgctl.upgrade.agent import on_server, own_restart

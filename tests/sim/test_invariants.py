@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import events as journal
-from pgctl.model.events import Journal, Refused
-from pgctl.model.history import History
-from pgctl.model.server import Phase
+from pgctl.model.event_history import events as journal
+from pgctl.model.event_history.events import Journal, Refused
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal.history import History
 from tests.sim import example_agent_records as agents
 from tests.sim import example_procedure_records
 from tests.sim import example_records as checked

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.reporting import downtime, own_events
-from pgctl.model import events, leader_change
-from pgctl.model.events import LostWal
+from pgctl.model.event_history import events, leader_change
+from pgctl.model.event_history.events import LostWal
 from tests.sim.checkers import Result
 from tests.sim.checks import journal
 from tests.sim.generators import LEADER, SYNCHRONOUS, Act, Plan

@@ -13,7 +13,7 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.ha import irreversible, lease_renewal
 from pgctl.ha.failover import request, takeover
-from pgctl.model import request_conflicts
+from pgctl.model.failover import request_conflicts
 from tests.sim import swarm
 from tests.sim.generators import Act, Plan
 from tests.sim.history import run

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from tests.sim.postgres_model import Server
 from tests.sim.replication_model import CLIENTS
 from tests.sim.world import World

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model.settings import CrossSite
+from pgctl.model.settings.settings_table import CrossSite
 from tests.sim import cross_site, swarm
 from tests.sim.generators import FIVE, Act, Plan
 from tests.sim.history import run

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.notifier import Notifier
-from pgctl.model import lsn as lsns
-from pgctl.model import membership, picture
+from pgctl.model.overview import pictures
+from pgctl.model.stored import membership
+from pgctl.model.wal import lsns
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 from tests.sim import logical_model, status_model, swarm
@@ -25,16 +26,16 @@ OLD_PATRONI = Place("a", patroni_members=NAMES, patroni_version="3.0.2")
 
 
 def lag_by_the_dcs(cluster, standby, answers):
-    return picture.WalLag(0, lsns.lag(standby.lsn or 0, cluster.status.optime))
+    return pictures.WalLag(0, lsns.lag(standby.lsn or 0, cluster.status.optime))
 
 
 BUGS = {
-    "the lag mixes ages": (TRUE, (), OPEN, (picture, "_lag_now", lag_by_the_dcs)),
+    "the lag mixes ages": (TRUE, (), OPEN, (pictures, "_lag_now", lag_by_the_dcs)),
     "a missing field means no": (TRUE, (), OLD_PATRONI, (membership, "omits_stream", lambda member: False)),
     "any standby takes over": (TRUE, STANDBY_WITHOUT_DCS, OPEN, (Reading, "in_doubt", {})),
     "an alert has old positions": (CONSISTENT, (), OPEN, (Notifier, "_read_for_alert", Notifier._read)),
     "a check always passes": (CONSISTENT, LEADER_LOST, OPEN, (judge.Verdict, "check_errors", ())),
-    "the lag is never known": (DEFINITE, (), OPEN, (picture, "_lag_now", lambda *_: picture.WalLag())),
+    "the lag is never known": (DEFINITE, (), OPEN, (pictures, "_lag_now", lambda *_: pictures.WalLag())),
 }
 
 

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from typing import Any
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.sim import stored
 from tests.sim.agent import LOOP
 from tests.sim.postgres_model import RECORD, Server

@@ -17,10 +17,9 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model import settings
-from pgctl.model.member import Tags
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address, Pair
+from pgctl.model.members.member import Tags
+from pgctl.model.settings import pair_setting, settings_table
+from pgctl.model.settings.pair_setting import Address, Pair
 from pgctl.pair.agent import link
 from pgctl.pair.rules import following
 from pgctl.primitives.units import Seconds
@@ -178,7 +177,7 @@ class Outcome:
 class History:
     def __init__(self, world, plan):
         self.world = world
-        document = dict(settings.NEW_CLUSTER)
+        document = dict(settings_table.NEW_CLUSTER)
         document |= {"postgresql": {"backup_repository": "/backups"}} if plan.repository else {}
         self.east = Site(world, "east", plan.sizes[0], document | ({"slots": _FEED} if plan.consumer else {}))
         self.west = Site(world, "west", plan.sizes[1], document)

@@ -8,7 +8,7 @@
 * No timeline number is opened twice.
 """
 
-from pgctl.model.values.pair import Step
+from pgctl.model.settings.pair_setting import Step
 from tests.sim import logical_model
 from tests.sim.logical_model import FEED
 from tests.sim.record import WritesBegan

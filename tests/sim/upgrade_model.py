@@ -6,8 +6,8 @@ Logical replication is not modelled: the new version gets all records at once, w
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import ServerError
 from tests.sim.local_server import LOOK, LocalServer, nothing

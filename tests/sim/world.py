@@ -11,7 +11,7 @@ from typing import Any
 
 from greenlet import getcurrent
 
-from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import cluster_documents
 from pgctl.primitives.units import Instant, Seconds, Wall
 from tests.inproc import SharedStore
 from tests.sim.postgres_model import Server

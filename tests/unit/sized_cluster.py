@@ -10,15 +10,15 @@ from typing import Any
 from pgctl.cli.program import cli
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
-from pgctl.model import events
-from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Status
-from pgctl.model.documents import cluster as documents
-from pgctl.model.events import Event, Journal, Reported
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role, State
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.members.member import Member, MemberName, Role, State
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Status
+from pgctl.model.wal import lsns
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.sql import queries
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Seconds
@@ -59,7 +59,7 @@ def member(place: int, lsn: int) -> str:
         replay_lsn=None if leads else Lsn(lsn),
         replication_state=None if leads else "streaming",
     )
-    return documents.write_member(found)
+    return cluster_documents.write_member(found)
 
 
 def stored(size: Size) -> dict[str, str]:
@@ -74,8 +74,8 @@ def stored(size: Size) -> dict[str, str]:
     names = {name_of(place): "" for place in range(size.members)}
     return {
         "initialize": "7000000000000000001",
-        "config": documents.write_config(config),
-        "history": documents.write_history(History(lines, True)),
+        "config": cluster_documents.write_config(config),
+        "history": cluster_documents.write_history(History(lines, True)),
         "events": events.write(Journal(events.trimmed(told), Reported("a", size.changes + 1, members=names), True)),
         **{f"members/{name_of(place)}": member(place, END) for place in range(size.members)},
     }
@@ -129,7 +129,7 @@ def cycle(size: Size, phase: Phase) -> Work:
         for place in range(1, size.members):
             agent.write(f"members/{name_of(place)}", member(place, server.at))
         if phase is Phase.STANDBY:
-            agent.write("status", documents.write_status(Status(server.at, slots)))
+            agent.write("status", cluster_documents.write_status(Status(server.at, slots)))
 
     for _ in range(5):  # the first ones bring the journal and the slots up to date
         move()

@@ -10,7 +10,7 @@ from bench.peer.client import Client, Commit
 from bench.peer.column import Column
 from bench.peer.rows import LABELS
 from bench.peer.table import Figure
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from tests.chaos import busy
 
 CAPPED = Figure(60, is_capped=True)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.unit.sized_cluster import Size, command, cycle
 
 

@@ -22,10 +22,11 @@ from urllib.parse import urlsplit
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.config.sections import RestSection
 from pgctl.dcs.store import Snapshot
-from pgctl.model import access_grants, addresses
-from pgctl.model.access_grants import Grant
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored import access_grants
+from pgctl.model.stored.access_grants import Grant
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives import resolver
 from pgctl.rest import schema
 from pgctl.rest.operation import Level

@@ -11,8 +11,8 @@ from pgctl.agent.shared.command_queue import Refused
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs import keys
 from pgctl.dcs.store import Snapshot
-from pgctl.model import access_grants
-from pgctl.model.access_grants import Grant
+from pgctl.model.stored import access_grants
+from pgctl.model.stored.access_grants import Grant
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 

@@ -38,11 +38,12 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.view import View
-from pgctl.model import access_grants, hazards
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.server import Phase
+from pgctl.model.failover import hazards
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import access_grants
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant, Seconds

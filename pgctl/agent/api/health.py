@@ -14,9 +14,9 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import serving
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.types.jobs import Rebuild, Rewind
-from pgctl.model.member import Role, State
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase
+from pgctl.model.members.member import Role, State
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.server_state import Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes, parse_seconds
 

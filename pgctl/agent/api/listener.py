@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from pgctl.config.sections import RestSection
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives import resolver
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.tls_files import RenewedContext

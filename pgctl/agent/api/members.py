@@ -8,9 +8,9 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.membership import with_silent
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import with_silent
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema

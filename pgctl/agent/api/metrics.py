@@ -13,11 +13,11 @@ from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import serving
 from pgctl.ha.retries import Retries
-from pgctl.model.backup import BackupState, Ordinal
-from pgctl.model.member import Role, State
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.values.etcd_status import largest
+from pgctl.model.features.backups import BackupState, Ordinal
+from pgctl.model.members.member import Role, State
+from pgctl.model.reports.etcd_status import largest
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest.schema import COMPATIBLE_VERSION
 from pgctl.verdict import judge

@@ -13,17 +13,18 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import agent_advice, event_text, expectations, membership, restarts
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member_report
-from pgctl.model.events import Reported
-from pgctl.model.member import Member, State
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import MemberPicture, Picture
+from pgctl.model.documents import report_document
+from pgctl.model.event_history import event_text
+from pgctl.model.event_history.events import Reported
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import agent_advice, expectations, pictures, restarts
+from pgctl.model.overview.pictures import MemberPicture, Picture
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED
+from pgctl.model.reports.etcd_status import describe
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.dcs_servers import NOT_REPLICATED
-from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest import documents, schema
@@ -184,8 +185,8 @@ def _member(listed: Mapping[str, object], shown: MemberPicture, status: PeerStat
         return found | {"state": membership.SILENT, "answers": False, **why}
     if not status.answered:
         return found | {"answers": True, "problem": status.problem}
-    found |= member_report.write_fields(status.report, "disk", "wal_kept", "last_backup")
-    found["lag_record"] = member_report.write_fields(status.report, "lag").get("lag", [])
+    found |= report_document.write_fields(status.report, "disk", "wal_kept", "last_backup")
+    found["lag_record"] = report_document.write_fields(status.report, "lag").get("lag", [])
     found |= {"answers": True, "state": shown.member.replication_state or shown.member.state, "primary": status.primary}
     if listed.get("role") == "leader" and shown.member.state == State.RUNNING and not status.primary:
         found["state"] = "read-only"

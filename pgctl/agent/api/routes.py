@@ -22,13 +22,15 @@ from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import JSON, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, Handlers
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model import event_text, forecast
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.failover_checks import rejections
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.values import json_values, secret_settings
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import event_text
+from pgctl.model.failover.failover_checks import rejections
+from pgctl.model.overview import forecast
+from pgctl.model.settings import secret_settings
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
+from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import schema
 from pgctl.rest.operation import Level

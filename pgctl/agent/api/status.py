@@ -15,16 +15,19 @@ from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events, holdups, partner, sync
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member_report
-from pgctl.model.failsafe import HandoverReport, write_offer
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import DiskSpace, JobProgress, KeptWal, ProbeTrouble, Replication, Sender, WalPositions
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import SyncMode
+from pgctl.model.documents import report_document
+from pgctl.model.event_history import events
+from pgctl.model.failover import holdups
+from pgctl.model.members.member import Role
+from pgctl.model.reports import partner
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import DiskSpace, JobProgress, KeptWal, ProbeTrouble, Replication, Sender, WalPositions
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored import sync
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failsafe import HandoverReport, write_offer
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
@@ -152,7 +155,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
     )
     if answering(server):
         report = _with_server(report, server)
-    return member_report.write(_with_details(report, snapshot, now) if detailed else report)
+    return report_document.write(_with_details(report, snapshot, now) if detailed else report)
 
 
 def _with_server(report: MemberReport, server: ServerState) -> MemberReport:

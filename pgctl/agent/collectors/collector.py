@@ -11,8 +11,8 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError

@@ -13,9 +13,9 @@ from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import ChecksumFailures, Page
-from pgctl.model.server import Phase
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import ChecksumFailures, Page
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import data_check
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import tail

@@ -4,10 +4,10 @@ from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model import hazards
-from pgctl.model.cluster import Cluster
-from pgctl.model.member_report import NO_REPORT, MemberReport
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.failover import hazards
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 

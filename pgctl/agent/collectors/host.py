@@ -6,7 +6,7 @@ from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import updates
 from pgctl.ha.types.view import View
-from pgctl.model.member_report import NO_REPORT, MemberReport
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.postgresql.config import edits, parameters
 from pgctl.primitives.errors import ServerError
 

@@ -10,12 +10,12 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.ha import superseded
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
-from pgctl.model.trials import FailedTrial, Trial
+from pgctl.model.members.member import Member, State
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql import data_check
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import UnreachedAgent
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import UnreachedAgent
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall

@@ -3,11 +3,11 @@
 from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import ProxyProbe
-from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT, Proxy
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import ProxyProbe
+from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT, WRITE_PORT, Proxy
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import net
 from pgctl.primitives.units import Seconds
 

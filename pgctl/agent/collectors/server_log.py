@@ -9,10 +9,10 @@ from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import Page
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.server.observations import Page
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints
 from pgctl.postgresql.messages.complaints import Tally

@@ -8,7 +8,7 @@ from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import NEVER
 from pgctl.ha.types.view import View
-from pgctl.model.error_messages import Subject
+from pgctl.model.server.error_messages import Subject
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.sql import observations
 from pgctl.postgresql.sql.connection import Connection

@@ -12,7 +12,7 @@ from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
-from pgctl.model.member_report import MemberReport
+from pgctl.model.reports.member_report import MemberReport
 
 _TRIALS_GOOD_FOR = 1.0
 """Seconds for which trials are not repeated for a request, so that no client can flood the servers with sessions."""

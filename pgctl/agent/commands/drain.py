@@ -4,9 +4,9 @@ from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.dcs.store import Rejected
 from pgctl.ha.types.view import View
-from pgctl.model import addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.drains import Drain
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.drains import Drain
+from pgctl.model.values import addresses
 from pgctl.rest.operations import DRAINS_CHANGED, BeginDrain, NamedMember
 
 

@@ -5,9 +5,9 @@ from typing import Literal
 
 from pgctl.ha.reporting.own_events import LONGEST
 from pgctl.ha.types.view import MemberRequest
-from pgctl.model.events import Event
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import ScheduledRestart
+from pgctl.model.event_history.events import Event
+from pgctl.model.members.member import ScheduledRestart
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.clock import Clock
 
 

@@ -24,11 +24,11 @@ from pgctl.ha.irreversible import Withheld
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
-from pgctl.model import request_conflicts, sites
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import RejectedParameter, ScheduledRestart
+from pgctl.model.failover import request_conflicts, sites
+from pgctl.model.members.member import RejectedParameter, ScheduledRestart
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema

@@ -3,9 +3,9 @@
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View, was_read
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import slot_name
+from pgctl.model.members.member import slot_name
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
 
 
 def blocker(cluster: Cluster, view: View, name: str) -> str | None:

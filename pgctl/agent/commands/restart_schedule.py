@@ -6,8 +6,8 @@ from pgctl.agent.commands import restart_turns, scheduled_restart
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.scheduled_restart import Dropped, Turn
 from pgctl.ha.types.view import View
-from pgctl.model import restarts
-from pgctl.model.member import ScheduledRestart, Stage
+from pgctl.model.members.member import ScheduledRestart, Stage
+from pgctl.model.overview import restarts
 from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)

@@ -15,8 +15,10 @@ from pgctl.agent.commands import scheduled_restart
 from pgctl.agent.commands.scheduled_restart import Dropped
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import holdups, restarts, states
-from pgctl.model.member import ScheduledRestart, Stage, State
+from pgctl.model.failover import holdups
+from pgctl.model.members import states
+from pgctl.model.members.member import ScheduledRestart, Stage, State
+from pgctl.model.overview import restarts
 from pgctl.primitives.units import Instant, show_duration
 
 

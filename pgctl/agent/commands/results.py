@@ -2,9 +2,9 @@
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.view import JobState, View
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Role
+from pgctl.model.members.member import Role
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
 
 _RELOAD_WITHIN = 3.0

@@ -7,9 +7,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model import restarts
-from pgctl.model.member import ScheduledRestart, Stage
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.members.member import ScheduledRestart, Stage
+from pgctl.model.overview import restarts
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Wall, version_number
 from pgctl.rest.operations import Restart

@@ -8,11 +8,12 @@ from datetime import datetime
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.view import View
-from pgctl.model import election, membership, sync_candidate
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_checks import rejections
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.failover import election, sync_candidate
+from pgctl.model.failover.failover_checks import rejections
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import MemberClient

@@ -13,9 +13,9 @@ from pgctl.dcs.store import Rejected
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReinitRequest, RestartRequest, View
-from pgctl.model import request_conflicts
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.failover import request_conflicts
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Seconds
 
 _ENDED_WITHIN = Seconds(0.5)

@@ -25,7 +25,7 @@ from dataclasses import replace
 from pgctl.agent.shared import disk_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.model.failsafe import Ping, Promise
+from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import explained
 from pgctl.primitives.units import Instant, show_duration

@@ -8,7 +8,7 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.types.view import View
-from pgctl.model.failsafe import Ping
+from pgctl.model.stored.failsafe import Ping
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest.operation import A, Operation, Q
 

@@ -8,8 +8,8 @@ from collections import deque
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model.observations import Lag
-from pgctl.model.server import Phase
+from pgctl.model.server.observations import Lag
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Instant
 
 SPAN = 600.0

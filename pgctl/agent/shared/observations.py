@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model.member_report import NO_REPORT, MemberReport
-from pgctl.model.server import Phase
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
+from pgctl.model.server.server_state import Phase
 
 
 class Part(NamedTuple):

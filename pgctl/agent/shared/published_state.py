@@ -16,16 +16,16 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.observations import Observations
 from pgctl.agent.shared.tasks import Tasks, TaskState
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import ErrorMessage
-from pgctl.model.failsafe import Promise
-from pgctl.model.member_report import MemberReport
-from pgctl.model.membership import is_leading
-from pgctl.model.observations import Lag
-from pgctl.model.partner import Contact
-from pgctl.model.server import Phase, Positions, Postmaster, ServerState
-from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.partner import Contact
+from pgctl.model.server.error_messages import ErrorMessage
+from pgctl.model.server.observations import Lag
+from pgctl.model.server.server_state import Phase, Positions, Postmaster, ServerState
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failsafe import Promise
+from pgctl.model.stored.membership import is_leading
 from pgctl.primitives.units import Instant, Wall
 
 _MOST_AWAITING = 1000

@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model.error_messages import OPTIONAL_TASKS, Subject
+from pgctl.model.server.error_messages import OPTIONAL_TASKS, Subject
 from pgctl.postgresql.failures import PASSING, Failures
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, Postponed

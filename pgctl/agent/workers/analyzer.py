@@ -5,7 +5,7 @@ import logging
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import run
 from pgctl.postgresql.operations.analyze import Analysis
 from pgctl.primitives.errors import ServerError

@@ -6,7 +6,7 @@ The task is rare, because the agents of a whole fleet may share one DCS. Whoever
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.dcs import placement
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.primitives.units import Seconds
 
 _EVERY = 120.0

@@ -2,8 +2,8 @@
 
 from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.services import SharedServices
-from pgctl.model.drains import Closing
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.drains import Closing
 from pgctl.primitives import net
 from pgctl.rest.operations import Clients, EndSessions
 

@@ -16,9 +16,9 @@ from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild
 from pgctl.ha.types.view import JobState
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.error_messages import Subject
-from pgctl.model.server_config import ServerConfig, StopMode
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Instant, Seconds, show_duration

@@ -21,8 +21,8 @@ from pgctl.ha import lease_renewal
 from pgctl.ha.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.ha.types.view import Lease
-from pgctl.model import settings
-from pgctl.model.settings import Settings
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Instant, Seconds
@@ -121,7 +121,7 @@ class LeaseRenewer(threading.Thread):
         """Sends one renewal. If it is applied, lease and fence get the new deadline."""
         self._last_renewal = status = self._status()
         token, lasting = self._lease.token(), self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
-        margin = settings.margin(lasting)
+        margin = settings_table.margin(lasting)
         budget = lease_renewal.budget(status, margin)
         self._move_fence(self._lease.limit(Instant(self._clock.now() + lasting), margin))
         try:

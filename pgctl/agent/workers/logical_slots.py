@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgctl.agent.shared.tasks import Tasks
-from pgctl.model.server_config import LogicalPlan, LogicalResult
+from pgctl.model.server.server_config import LogicalPlan, LogicalResult
 from pgctl.primitives.errors import ServerError
 
 Work = Callable[[LogicalPlan, Callable[[], bool]], tuple[LogicalResult, tuple[str, ...]]]

@@ -15,8 +15,8 @@ import threading
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from pgctl.model.error_messages import Subject
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.settings.poolers import Pooler
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.threads import Call, Pool

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.model.hot_pages import LONGEST
+from pgctl.model.server.hot_pages import LONGEST
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.run import Cancelled
 from pgctl.primitives.errors import PgctlError

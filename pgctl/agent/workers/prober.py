@@ -10,10 +10,10 @@ from pathlib import Path
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.ha.types.jobs import Owns, Stop
 from pgctl.ha.types.view import JobState
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, Postmaster, ServerState
-from pgctl.model.serving import Cause, FailedProbe, ProbeResult
-from pgctl.model.settings import Settings
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
+from pgctl.model.server.serving import Cause, FailedProbe, ProbeResult
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import serving

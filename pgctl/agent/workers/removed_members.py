@@ -8,7 +8,7 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
-from pgctl.model import membership
+from pgctl.model.stored import membership
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations
 from pgctl.rest.operations import Forget

@@ -2,7 +2,7 @@
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.units import Instant
 from pgctl.rest.operation import DryRun
 

@@ -16,7 +16,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import Decision, JobState, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Backoff, Seconds
 

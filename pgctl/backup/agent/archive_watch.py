@@ -10,7 +10,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import NEVER, Task
 from pgctl.backup.postgresql import archive_holes
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
 from pgctl.primitives.errors import ServerError

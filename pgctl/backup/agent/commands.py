@@ -11,10 +11,10 @@ from pgctl.backup.operations import Target
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import JobState, View
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.members.member import Member
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 
 
 def _require_past(to: datetime, now: float) -> None:

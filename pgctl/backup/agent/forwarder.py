@@ -12,8 +12,8 @@ from pgctl.backup.inventory import Inventory
 from pgctl.backup.postgresql.forwarding import Forwarding
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import View, was_read
-from pgctl.model.backup import Ordinal
-from pgctl.model.server import Phase
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
 from pgctl.primitives.units import Backoff, show_count, show_duration
 

@@ -24,11 +24,11 @@ from pgctl.backup.postgresql import archive_holes
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha import superseded
 from pgctl.ha.types.view import ReadView
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import Ordinal, RepositoryState
-from pgctl.model.cluster import Cluster
-from pgctl.model.server import Phase
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal, RepositoryState
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)

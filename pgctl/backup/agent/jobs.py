@@ -15,9 +15,9 @@ from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns, ReplayRepositories
-from pgctl.model.member import State
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.members.member import State
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, version
 from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.process import postmaster as postmasters

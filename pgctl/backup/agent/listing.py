@@ -16,7 +16,7 @@ from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import BackupList
 from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.view import View, with_reading
-from pgctl.model.server import LastBackup
+from pgctl.model.server.server_state import LastBackup
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server

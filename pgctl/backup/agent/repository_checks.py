@@ -19,9 +19,9 @@ from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import Archiver, PgBackRest
 from pgctl.ha import superseded
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.backup import Ordinal, RepositoryState
-from pgctl.model.cluster import Cluster
-from pgctl.model.server import LastBackup
+from pgctl.model.features.backups import Ordinal, RepositoryState
+from pgctl.model.server.server_state import LastBackup
+from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds

@@ -12,8 +12,8 @@ from pgctl.backup.agent.survey import Survey
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.backup import Ordinal, RepositoryState
-from pgctl.model.server import Phase
+from pgctl.model.features.backups import Ordinal, RepositoryState
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, ServerError
 from pgctl.primitives.units import Seconds

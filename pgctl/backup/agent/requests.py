@@ -22,7 +22,7 @@ from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import ReadView, was_read
-from pgctl.model.backup import RESTORE_TEST, Ordinal, RepositoryState
+from pgctl.model.features.backups import RESTORE_TEST, Ordinal, RepositoryState
 from pgctl.model.values import json_values
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance

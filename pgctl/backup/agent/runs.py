@@ -14,8 +14,8 @@ from pgctl.backup.agent.service_copy import ServiceCopy
 from pgctl.backup.postgresql import pgbackrest, replay
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.backup import INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
-from pgctl.model.server import Phase
+from pgctl.model.features.backups import INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
 from pgctl.primitives.units import show_duration

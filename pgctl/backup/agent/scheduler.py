@@ -18,7 +18,7 @@ from pgctl.backup.agent.repository_checks import Checks
 from pgctl.backup.agent.repository_handle import RepositoryHandle
 from pgctl.backup.agent.runs import Runs
 from pgctl.ha.types.view import View, was_read
-from pgctl.model.backup import Ordinal
+from pgctl.model.features.backups import Ordinal
 
 _EVERY = 5.0
 

@@ -8,8 +8,8 @@ from pgctl.backup import contents, origin, repository, service
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.service import Service
 from pgctl.config.sections import Configuration
-from pgctl.model.backup import Ordinal
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.setup import admission, host, renewal

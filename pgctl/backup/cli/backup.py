@@ -12,8 +12,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Wall, show_bytes, show_duration
 

@@ -11,9 +11,10 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, permission
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats, prompt, times
-from pgctl.model import addresses, outside_links
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.server import outside_links
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.setup.cli import outcome
 

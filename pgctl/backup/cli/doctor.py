@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from pgctl.backup import repository
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.verdict.checks import Check, stored
 from pgctl.verdict.finding import Finding, Severity

@@ -19,10 +19,11 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
-from pgctl.model import membership, settings
-from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
+from pgctl.model.members.member import Member
+from pgctl.model.settings import settings_table
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration, show_duration
 from pgctl.rest.operation import Operation
@@ -105,7 +106,7 @@ def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
     """The patch for the settings. Raises UsageError."""
     if text is None:
         return {}
-    setting = settings.BY_NAME[repository.RETENTIONS[ordinal]]
+    setting = settings_table.BY_NAME[repository.RETENTIONS[ordinal]]
     problem = f'--retention "{text}" cannot be used'
     hint = 'Write it with a unit, such as 30d or "3 months".'
     try:
@@ -116,7 +117,7 @@ def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
         detail = f"it means {show_duration(seconds)}, and the least is {show_duration(setting.minimum)}"
         raise UsageError(problem, detail=detail, hint=hint)
     patch: dict[str, object] = {setting.name: round(seconds)}
-    if errors := settings.errors(patch):
+    if errors := settings_table.errors(patch):
         raise UsageError(problem, detail=errors[0], hint=hint)
     return patch
 

@@ -12,12 +12,12 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.members import LONGEST, RequestOutcome
 from pgctl.cli.output import times
-from pgctl.model import membership
-from pgctl.model.backup import Ordinal
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member, State
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.members.member import Member, State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds

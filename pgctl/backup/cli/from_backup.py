@@ -25,9 +25,10 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
-from pgctl.model import membership, outside_links
-from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
+from pgctl.model.server import outside_links
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import (
     ConfigError,

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from pgctl.cli.context import CommandContext
 from pgctl.config import machine
-from pgctl.model import backup as backups
+from pgctl.model.features import backups
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import host
 from pgctl.setup.cli.origin import Origin

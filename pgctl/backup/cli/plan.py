@@ -15,12 +15,12 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import LONGEST
 from pgctl.cli.output import times
-from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.members.member import Member
+from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal import lsns
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
 from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
 

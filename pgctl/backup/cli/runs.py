@@ -10,8 +10,8 @@ from pgctl.backup import checks, operations, repository
 from pgctl.backup.operations import RunRequest
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
-from pgctl.model.backup import RESTORE_TEST, Ordinal, Run
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_bytes, show_duration
 

@@ -16,7 +16,7 @@ from pgctl.backup import continuity
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.wal import Fetcher
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance

@@ -24,10 +24,10 @@ from pgctl.backup.rules import catalog as backup_lists
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal
-from pgctl.model import clone_plan
-from pgctl.model.backup import Ordinal
-from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.server import clone_plan
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options

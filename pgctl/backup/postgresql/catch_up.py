@@ -19,14 +19,13 @@ from pgctl.backup.continuation import Continuation
 from pgctl.backup.continuity import Wal
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import Ordinal
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Positions
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Positions
 from pgctl.model.values import json_values
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import promote

@@ -18,9 +18,9 @@ from pgctl.backup.inventory import Inventory
 from pgctl.backup.postgresql import archive_holes
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import Ordinal
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments

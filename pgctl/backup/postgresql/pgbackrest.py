@@ -17,11 +17,11 @@ from pgctl.backup.postgresql import wal_wait
 from pgctl.backup.postgresql.wal_wait import WalWait
 from pgctl.backup.repository import Repository
 from pgctl.config import distribution
-from pgctl.model import backup as backups
-from pgctl.model import own_sessions
-from pgctl.model.backup import Ordinal
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features import backups
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.server import own_sessions
 from pgctl.model.values import json_values
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.config import text as config_text

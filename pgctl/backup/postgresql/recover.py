@@ -18,12 +18,11 @@ from pathlib import Path
 from pgctl.backup import continuity
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model import clone_plan, outside_links
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.permission import Permission
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server import clone_plan, outside_links
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, parameters, recovery_target, settings_copy
 from pgctl.postgresql.config import text as config_text

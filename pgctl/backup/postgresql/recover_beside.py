@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pgctl.backup.postgresql import recover
 from pgctl.backup.postgresql.base_backup import Restore
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import recovery_target

@@ -23,11 +23,11 @@ from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.sources import OwnRepository
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model import lsn as lsns
-from pgctl.model.backup import Ordinal
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import ServerConfig, StopMode, Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal
+from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import staging

@@ -15,9 +15,9 @@ from typing import NamedTuple
 from pgctl.backup.continuity import Wal
 from pgctl.backup.postgresql.archives.wal import Fetcher
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import ServerError
 

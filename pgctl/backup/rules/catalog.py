@@ -4,11 +4,11 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from pgctl.model import timeline as timelines
-from pgctl.model.cluster import Cluster
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Backup(NamedTuple):

@@ -6,8 +6,8 @@ from datetime import datetime
 from pgctl.backup.rules.served import Serving
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import MemberRequest
-from pgctl.model.server_config import ServerConfig, Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):

@@ -12,11 +12,11 @@ from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import ReadView
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import LEADER_CHANGES
-from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.model.wal.timelines import TimelineHistory
 
 AT_TARGET = ("before ", "after ", "at restore point", "reached consistency")
 """How the reason of a switch begins if a recovery stopped at a target. Source: PostgreSQL 15, getRecoveryStopReason."""

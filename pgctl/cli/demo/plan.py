@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pgctl.cli.demo import host
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.primitives.errors import ConfigError
 
 MARK = "# written by pgctl demo"

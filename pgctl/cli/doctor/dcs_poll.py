@@ -7,9 +7,9 @@ from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.dcs import placement
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.dcs_servers import NOT_REPLICATED, DcsServers
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import threads
 from pgctl.primitives.units import Instant
 

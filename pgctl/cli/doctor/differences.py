@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from pgctl.config.reader import Reader
-from pgctl.model.cluster import Cluster
-from pgctl.model.settings import SyncMode
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
 from pgctl.primitives.units import parse_bool
 from pgctl.verdict.reading import Reading

@@ -6,7 +6,7 @@ They concern a host that has changed from Patroni's unit to pgctl-agent.service,
 from collections.abc import Iterator
 
 from pgctl.config.units import DROP_IN
-from pgctl.model.agent_advice import AGENT
+from pgctl.model.overview.agent_advice import AGENT
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import LocalAgent, LocalUnit, Reading
 

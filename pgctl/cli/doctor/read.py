@@ -21,11 +21,12 @@ from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
 from pgctl.config.units import Unit
 from pgctl.dcs import factory
-from pgctl.model import addresses, agent_advice
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State
-from pgctl.model.values import poolers
-from pgctl.model.values.failover_delay import FailoverDelay
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import agent_advice
+from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.settings import poolers
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates

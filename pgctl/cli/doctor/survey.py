@@ -10,9 +10,9 @@ from pgctl.cli.doctor import dcs_poll
 from pgctl.cli.doctor.dcs_poll import DcsPoll
 from pgctl.cli.fleet import Entry, Unread
 from pgctl.cli.views import without_store
-from pgctl.model import membership
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import pictures
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import threads
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.rest import schema

@@ -16,8 +16,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
 from pgctl.cli.operations.procedure import Detail, Observation
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.cluster import Cluster
-from pgctl.model.drains import Drain
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.drains import Drain
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import show_duration
 from pgctl.rest import operations

@@ -5,9 +5,10 @@ from dataclasses import replace
 
 from pgctl.cli.operations import outcome
 from pgctl.cli.operations.procedure import Observation, Wait
-from pgctl.model import agent_advice, membership, sync
-from pgctl.model.cluster import Cluster
-from pgctl.model.picture import MemberPicture
+from pgctl.model.overview import agent_advice
+from pgctl.model.overview.pictures import MemberPicture
+from pgctl.model.stored import membership, sync
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.verdict import drained, judge
 from pgctl.verdict.reading import Reading

@@ -7,8 +7,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation
 from pgctl.dcs.store import Rejected
-from pgctl.model import agent_advice
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import agent_advice
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import Operation, Q

@@ -13,8 +13,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.switchover import Switchover
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_count, show_duration, show_list
 from pgctl.rest import operations

@@ -9,7 +9,15 @@ from typing import NamedTuple
 from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations import leader_restart, outcome, permission, restart_forecast, restart_turn, rolling_restart
+from pgctl.cli.operations import (
+    fleet_restarts,
+    leader_restart,
+    outcome,
+    permission,
+    restart_forecast,
+    restart_turn,
+    rolling_restart,
+)
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
@@ -18,11 +26,12 @@ from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import agent_advice, fleet_restarts, request_conflicts, restarts, states
-from pgctl.model import picture as pictures
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State
+from pgctl.model.failover import request_conflicts
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import agent_advice, pictures, restarts
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import threads
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import show_count, show_list

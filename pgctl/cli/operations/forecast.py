@@ -8,10 +8,10 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import Forecast, document
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.overview import pictures
+from pgctl.model.overview.forecast import Forecast, document
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode
 from pgctl.rest import schema
 

@@ -7,9 +7,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.members.member import Member, State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
 
 JobState = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""

@@ -13,12 +13,13 @@ from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sour
 from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.operations.switchover_course import SwitchoverResult
-from pgctl.model import lsn, sync_eligibility
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Refused
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.membership import is_streaming
+from pgctl.model.event_history.events import Refused
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.membership import is_streaming
+from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import show_duration, version_number
 from pgctl.rest.client import PendingCall
@@ -97,7 +98,7 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     if is_ready or not standbys or not cluster.synchronous or cluster.settings.pause:
         return None
     able = [each for each in standbys if sync_eligibility.may_confirm(cluster, each)]
-    lags = {str(each.name): lsn.lag(cluster.status.optime, each.xlog_location) for each in able if each.xlog_location}
+    lags = {str(each.name): lsns.lag(cluster.status.optime, each.xlog_location) for each in able if each.xlog_location}
     patience = _SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait
     notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}
     return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)

@@ -6,14 +6,15 @@ from typing import Any, NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import api_answers, holdups
-from pgctl.model import picture as pictures
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.peer_status import AccessProblem, PeerStatus
-from pgctl.model.picture import Picture
-from pgctl.model.settings import Settings
+from pgctl.model.failover import holdups
+from pgctl.model.members.member import Member
+from pgctl.model.overview import pictures
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.reports import api_answers
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, Failure, PgctlError
 from pgctl.primitives.units import Seconds

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from pgctl.cli.context import CommandContext
-from pgctl.model import expectations
-from pgctl.model.cluster import Cluster
-from pgctl.model.membership import is_streaming
+from pgctl.model.overview import expectations
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import is_streaming
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 

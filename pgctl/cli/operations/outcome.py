@@ -12,10 +12,13 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import error_messages, lsn, membership, sync_eligibility
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.expectations import Expected
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.overview import pictures
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.server import error_messages
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
@@ -146,4 +149,4 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
 def replay_lags(seen: Observation) -> dict[str, int]:
     """Returns how many bytes each standby has yet to replay."""
     end = seen.keys.status.optime
-    return {answer.name: lsn.lag(end, answer.replayed) for answer in seen.reading.answers if answer.replayed}
+    return {answer.name: lsns.lag(end, answer.replayed) for answer in seen.reading.answers if answer.replayed}

@@ -14,10 +14,10 @@ from typing import Generic, NamedTuple, TypeVar
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.members import MemberResult
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Picture
+from pgctl.model.members.member import Member
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 from pgctl.rest.client import PendingCall

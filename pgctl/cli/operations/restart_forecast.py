@@ -10,11 +10,14 @@ from pgctl.cli.operations.procedure import Observation, Step, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.output import times
-from pgctl.model import membership, restarts, states, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.forecast import Forecast, cautions, of_restart
-from pgctl.model.member import Member, State
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import restarts
+from pgctl.model.overview.forecast import Forecast, cautions, of_restart
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_list
 
 _RECONNECT_WITHIN = 10.0

@@ -15,12 +15,15 @@ from pgctl.cli.operations import jobs, outcome, runner
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model import membership, request_conflicts, restarts, states
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
-from pgctl.model.expectations import Expected
-from pgctl.model.member import Member, State
+from pgctl.model.event_history.events import Event
+from pgctl.model.failover import request_conflicts
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import restarts
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import parse_duration, parse_seconds
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall

@@ -12,10 +12,10 @@ from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current, may_be_delayed
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.scheduled_restart import ScheduleRestart
-from pgctl.model import restarts
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State
-from pgctl.model.membership import is_leading
+from pgctl.model.members.member import Member, Role, State
+from pgctl.model.overview import restarts
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import is_leading
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _RELOAD_WITHIN = 2.0

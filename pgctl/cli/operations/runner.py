@@ -14,10 +14,10 @@ from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, Wait
-from pgctl.model import restarts
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.members.member import Member
+from pgctl.model.overview import restarts
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, PendingCall

@@ -10,12 +10,12 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
-from pgctl.model import config_owners
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, RejectedParameter
-from pgctl.model.server_config import OverriddenSetting
-from pgctl.model.values import json_values, merge, postgresql_section
+from pgctl.model.members.member import Member, RejectedParameter
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.server.server_config import OverriddenSetting
+from pgctl.model.settings import config_owners, postgresql_section
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations

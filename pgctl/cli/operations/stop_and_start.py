@@ -8,9 +8,9 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State
+from pgctl.model.members.member import Member, Role, State
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun

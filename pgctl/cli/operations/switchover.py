@@ -20,11 +20,13 @@ from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
-from pgctl.model import api_answers, election, failover_checks, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Role, State
-from pgctl.model.peer_status import AccessProblem, PeerStatus
+from pgctl.model.failover import election, failover_checks
+from pgctl.model.members.member import Role, State
+from pgctl.model.reports import api_answers
+from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Seconds

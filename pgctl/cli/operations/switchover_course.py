@@ -8,12 +8,12 @@ from pgctl.cli.operations import monitor
 from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
-from pgctl.model import holdups
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.error_messages import Subject
-from pgctl.model.events import LEADER_CHANGES
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.failover import holdups
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, Failure
 
 _WAITS = {

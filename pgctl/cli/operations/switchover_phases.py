@@ -1,10 +1,11 @@
 """Tells from two readings of the DCS how far a switchover or failover has come. Pure."""
 
 from pgctl.cli.operations import monitor
-from pgctl.model import event_text, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
-from pgctl.model.member import Role, State
+from pgctl.model.event_history import event_text
+from pgctl.model.event_history.events import Event
+from pgctl.model.members.member import Role, State
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 
 
 def is_requested(before: Cluster, now: Cluster) -> bool:

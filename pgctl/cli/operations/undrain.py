@@ -11,7 +11,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.values.proxy import READ_CHECK
+from pgctl.model.settings.proxy_setting import READ_CHECK
 
 
 class Stage(Enum):

@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
-from pgctl.model import event_text, events, leader_change
-from pgctl.model.events import Event, Journal
-from pgctl.model.history import History
-from pgctl.model.leader_change import time_of
+from pgctl.model.event_history import event_text, events, leader_change
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.leader_change import time_of
+from pgctl.model.wal.history import History
 from pgctl.primitives.units import show_moment
 
 NO_CHANGE = "No change of leader is recorded."

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import events as events_view
-from pgctl.model import event_text
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event
-from pgctl.model.leader_change import time_of
+from pgctl.model.event_history import event_text
+from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.leader_change import time_of
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_moment
 
 

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import membership, restarts
-from pgctl.model.picture import Picture, Source
+from pgctl.model.overview import restarts
+from pgctl.model.overview.pictures import Picture, Source
+from pgctl.model.stored import membership
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict import availability
 

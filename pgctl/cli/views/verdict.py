@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model.picture import MemberPicture, Picture, Source
+from pgctl.model.overview.pictures import MemberPicture, Picture, Source
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape
 from pgctl.primitives.units import show_bytes, show_count, show_duration, show_list

@@ -11,11 +11,11 @@ from datetime import UTC, datetime
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import settings
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.picture import Picture
+from pgctl.model.members.member import Member
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
@@ -63,7 +63,7 @@ def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Rea
 def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
     """Adds the settings that say how old a member's answer may be."""
     config = json_values.mapping(json_values.load(last_reading(context, cluster.scope, schema.CONFIG) or ""))
-    stored = settings.read(config)[0]
+    stored = settings_table.read(config)[0]
     timed = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
     return cluster._replace(settings=timed)
 

@@ -23,7 +23,7 @@ from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.messages import Listing, Operation
 from pgctl.dcs.consul.options import ConsulOptions
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.model.values import json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, StoreUnreachable

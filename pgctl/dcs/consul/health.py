@@ -9,9 +9,8 @@ from contextlib import suppress
 
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.consul.client import ConsulClient
-from pgctl.model import addresses
-from pgctl.model.values import json_values
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.units import Instant
 
 PRODUCT = "Consul"

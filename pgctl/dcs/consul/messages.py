@@ -12,7 +12,7 @@ from typing import NamedTuple
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.model.values.json_values import fields, number, rows
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.units import Seconds

@@ -14,10 +14,9 @@ from urllib.parse import urlsplit
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.consul.client import ConsulClient
-from pgctl.model import addresses
-from pgctl.model.documents import member as member_document
-from pgctl.model.member import Member
-from pgctl.model.values import json_values
+from pgctl.model.documents import member_document
+from pgctl.model.members.member import Member
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, parse_bool

@@ -23,8 +23,8 @@ from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls, store
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model.cluster import Revision
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored.cluster import Revision
 from pgctl.model.values.json_values import fields, load, number, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable

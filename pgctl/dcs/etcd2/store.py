@@ -30,8 +30,8 @@ from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
 from pgctl.dcs.lease_turn import LEASE_ENDED, LeaseTurn
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.dcs.streams import Opened, Streams
-from pgctl.model.cluster import Revision
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

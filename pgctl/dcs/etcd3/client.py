@@ -16,7 +16,7 @@ from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.values.json_values import fields, number, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable

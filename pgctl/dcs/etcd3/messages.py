@@ -12,7 +12,7 @@ from typing import NamedTuple
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.model.cluster import Alarm, Revision
+from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import NoReply, NotSent
 

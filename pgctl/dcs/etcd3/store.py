@@ -19,8 +19,8 @@ from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
-from pgctl.model.cluster import Alarm, Revision
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, PgctlError

@@ -22,8 +22,7 @@ from pgctl.dcs.kubernetes import credentials, exec_plugin
 from pgctl.dcs.kubernetes.credentials import KubernetesAccess
 from pgctl.dcs.kubernetes.exec_plugin import PluginCredential
 from pgctl.dcs.kubernetes.kubeconfig import Section
-from pgctl.model import addresses
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 from pgctl.model.values.json_values import fields, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, NoReply, NotSent, StoreUnreachable

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from pgctl.dcs.kubernetes import exec_plugin, kubeconfig
 from pgctl.dcs.kubernetes.exec_plugin import ExecPlugin, PluginCredential
 from pgctl.dcs.kubernetes.kubeconfig import Entry, Section
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Tls, basic
 

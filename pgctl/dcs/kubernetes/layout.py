@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pgctl.dcs import keys
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 
 Texts = Mapping[str, str]
 """Annotations of one object, by name."""

@@ -32,7 +32,7 @@ from pgctl.dcs.kubernetes.layout import ObjectMetadata, StoredKey
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
 from pgctl.dcs.lease_turn import LEASE_ENDED, Grant, LeaseTurn
 from pgctl.dcs.store import Applied, Rejected, WriteResult
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.layout import Layout
-from pgctl.model.documents import member as member_documents
-from pgctl.model.member import State
+from pgctl.model.documents import member_document
+from pgctl.model.members.member import State
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
 
@@ -33,7 +33,7 @@ class LabelNames(NamedTuple):
 
 def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
     """The labels of the pod with this member document; `leads`: it holds the leader key."""
-    member = member_documents.read_member("", document)
+    member = member_document.read_member("", document)
     state, role = member.state, member.role
     plain = value = None
     if leads:

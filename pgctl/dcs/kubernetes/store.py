@@ -28,8 +28,8 @@ from pgctl.dcs.kubernetes.options import Labels
 from pgctl.dcs.kubernetes.service import EndpointsServices, LeaderSlice
 from pgctl.dcs.kubernetes.watch import KubernetesWatch
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
-from pgctl.model.cluster import Revision
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored.cluster import Revision
 from pgctl.model.values.json_values import fields, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable

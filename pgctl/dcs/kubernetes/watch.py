@@ -16,7 +16,7 @@ from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Thr
 from pgctl.dcs.kubernetes.objects import KubernetesObjects
 from pgctl.dcs.store import ReadingComparison
 from pgctl.dcs.streams import OPEN_WITHIN, Opened, Streams
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

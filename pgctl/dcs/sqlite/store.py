@@ -15,7 +15,7 @@ from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.sqlite.file import StoreFile
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant, Seconds

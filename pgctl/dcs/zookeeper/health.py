@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from pgctl.dcs import placement, store
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.model import addresses
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.values import addresses
 from pgctl.primitives import net, threads
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply

@@ -5,7 +5,7 @@ from typing import Any
 
 from kazoo.security import ACL, make_acl
 
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
 

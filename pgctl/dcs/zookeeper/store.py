@@ -23,8 +23,8 @@ from pgctl.dcs.zookeeper import health, tree
 from pgctl.dcs.zookeeper import options as zookeeper_options
 from pgctl.dcs.zookeeper.lease import ZookeeperLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.model.cluster import Revision
-from pgctl.model.values.dcs_servers import DcsServers
+from pgctl.model.reports.dcs_servers import DcsServers
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds

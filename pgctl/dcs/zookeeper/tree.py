@@ -12,7 +12,7 @@ from kazoo.exceptions import NoAuthError
 
 from pgctl.dcs import keys
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 

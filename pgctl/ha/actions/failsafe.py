@@ -20,9 +20,9 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.effects import EndPromise, RequestSwitchover, Resign, StartJob, WriteSync
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.model.failsafe import HandoverReport
-from pgctl.model.member import slot_name
-from pgctl.model.server_config import LogicalPlan, SlotPlan
+from pgctl.model.members.member import slot_name
+from pgctl.model.server.server_config import LogicalPlan, SlotPlan
+from pgctl.model.stored.failsafe import HandoverReport
 from pgctl.primitives.units import show_duration
 
 _DURING_HANDOVER = 0.1

@@ -38,12 +38,12 @@ from pgctl.ha.types.jobs import Job, Promote, Restart, StartPrimary, StartStandb
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import holdups, sites
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
-from pgctl.model.server_config import SlotPlan, StopMode
-from pgctl.model.sync import SyncState
+from pgctl.model.failover import holdups, sites
+from pgctl.model.server.server_config import SlotPlan, StopMode
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration
 

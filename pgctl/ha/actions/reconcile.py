@@ -42,11 +42,11 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import timeline as timelines
-from pgctl.model.cluster import Revision
-from pgctl.model.history import TimelineClaim
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
+from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Revision
+from pgctl.model.wal import timelines
+from pgctl.model.wal.history import TimelineClaim
 
 Effects = tuple[Request[Answer], ...]
 

@@ -27,8 +27,8 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server_config import StopMode
-from pgctl.model.sync import SyncState
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.units import show_duration
 
 STAND_DOWN_WITHIN = 300.0

@@ -15,11 +15,11 @@ from pgctl.ha.types.effects import CancelJob, ReleaseLease, RequestSwitchover, S
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import lsn
-from pgctl.model.events import BY_AGENT_EXIT
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.server import Phase
-from pgctl.model.server_config import StopMode
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal import lsns
 
 ASK_AGAIN_AFTER = 0.03
 """Seconds until the members are asked again: enough for them to see the change in the DCS, and probe their server."""
@@ -98,7 +98,7 @@ def hand_over(view: ReadView) -> Plan:
 def _offer(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
     final, handover = member_key.final_status(view), view.recall(Handover)
-    reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsn.show(final.optime)}"
+    reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsns.show(final.optime)}"
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 

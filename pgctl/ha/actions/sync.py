@@ -15,8 +15,8 @@ from pgctl.ha.types.effects import DeposeLeader, HoldLease, SetSlots, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server_config import SlotPlan
-from pgctl.model.sync import SyncState
+from pgctl.model.server.server_config import SlotPlan
+from pgctl.model.stored.sync import SyncState
 
 AT_ONCE = 0.05
 """Seconds until the next cycle: a server reads its configuration within a few milliseconds."""

@@ -18,7 +18,7 @@ from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.history import TimelineClaim
+from pgctl.model.wal.history import TimelineClaim
 
 
 def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:

@@ -8,9 +8,9 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.member import Role, State
-from pgctl.model.server import Phase
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import Role, State
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.units import Instant
 
 

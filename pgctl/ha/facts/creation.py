@@ -6,8 +6,8 @@ from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import states
-from pgctl.model.member import Member, Role, State
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, Role, State
 from pgctl.primitives.units import Instant, show_duration
 
 BOOTSTRAP_STATES = (

@@ -3,7 +3,7 @@
 from pgctl.ha.failover import failsafe_handover, switchover
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.failsafe import HandoverReport
+from pgctl.model.stored.failsafe import HandoverReport
 
 
 @fact("a member that reaches the DCS offers to take over", "no member makes a new offer to take over")

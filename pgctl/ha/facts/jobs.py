@@ -9,7 +9,7 @@ from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, RestartRequest, View, was_read
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 
 
 @fact("a job owns the server", "no job owns the server")

@@ -25,9 +25,8 @@ from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import ReadView, View, with_reading
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import lsn as lsns
-from pgctl.model import replay
-from pgctl.model.election import Blocker
+from pgctl.model.failover.election import Blocker
+from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_duration
 
 

@@ -20,10 +20,11 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import membership, sync_eligibility
-from pgctl.model.data_assessment import DataState
-from pgctl.model.server import Phase
-from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.failover.data_assessment import DataState
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.stored import membership
 from pgctl.primitives.units import Backoff, show_duration
 
 MAX_REBUILDS = 3

@@ -29,11 +29,11 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import election
-from pgctl.model import lsn as lsns
-from pgctl.model.member import Role, slot_name
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.failover import election
+from pgctl.model.members.member import Role, slot_name
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.wal import lsns
 
 
 def own_end(view: View) -> WalEnd | None:

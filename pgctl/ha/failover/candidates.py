@@ -1,6 +1,7 @@
 """The election as this member sees it: whom to ask, whether it may take over, and who goes first. Pure.
 
-`model.failover_outcome` holds the election, and has its proof. This adds what only a member knows, and how long it waits.
+`model.failover.failover_outcome` holds the election, and has its proof. This adds what only a member knows, and how long it
+waits.
 
 With synchronous replication the winner has every acknowledged commit, so a member with still more WAL gets only a moment to
 go first. But the data directory of the leader that `/sync` names may have been replaced, so that one lets a voter with more
@@ -18,12 +19,12 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import election, failover_outcome
-from pgctl.model.election import Assume, Blocker, Election, Reason
-from pgctl.model.failover_outcome import Standing
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.failover import election, failover_outcome
+from pgctl.model.failover.election import Assume, Blocker, Election, Reason
+from pgctl.model.failover.failover_outcome import Standing
+from pgctl.model.members.member import Member
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_duration
 
 RIVAL_GRACE = 3.0

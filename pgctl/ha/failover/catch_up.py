@@ -2,7 +2,7 @@
 
 A member tagged nofailover can have commits that no candidate has. A candidate streams from it first. With asynchronous
 replication that saves commits, and it may take `failover_catchup_timeout`. A candidate that could not be promoted without
-that WAL continues for as long as it takes. `model.failover_outcome` says which member is the source.
+that WAL continues for as long as it takes. `model.failover.failover_outcome` says which member is the source.
 
 Streaming from another standby promises nothing to a client, so it needs no lock, and several candidates may do it at once.
 """
@@ -11,9 +11,9 @@ from pgctl.ha.failover import awaited, candidates
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
 
 
 def source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:

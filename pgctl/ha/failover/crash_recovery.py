@@ -25,10 +25,10 @@ from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import View
-from pgctl.model import replay
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
-from pgctl.model.settings import Settings
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.wal import replay
 from pgctl.primitives.units import Instant
 
 MAX_STARTS = 3

@@ -56,9 +56,9 @@ from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.cluster import Revision
-from pgctl.model.failsafe import HandoverReport, Ping, Promise
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Revision
+from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
 from pgctl.primitives.units import Instant
 
 DUE = 2 / 3

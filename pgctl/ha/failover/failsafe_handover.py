@@ -20,15 +20,15 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import election, sites
-from pgctl.model.cluster import Cluster
-from pgctl.model.election import Assume
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import HandoverReport, Offer
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
-from pgctl.model.settings import SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.failover import election, sites
+from pgctl.model.failover.election import Assume
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import HandoverReport, Offer
+from pgctl.model.stored.sync import SyncState
 
 REQUESTED_BY = "the setting register_service"
 

@@ -6,11 +6,13 @@ from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
-from pgctl.model import crash_series, membership, promotion_losses, replay, sync_eligibility
-from pgctl.model.events import LEADER_CHANGES
-from pgctl.model.member import BackendCrashes
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
+from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.failover import crash_series, promotion_losses, sync_eligibility
+from pgctl.model.members.member import BackendCrashes
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import membership
+from pgctl.model.wal import replay
 from pgctl.primitives.units import show_duration
 
 

@@ -4,10 +4,10 @@ from typing import NamedTuple
 
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View, as_last_read
-from pgctl.model import crash_series
-from pgctl.model.member import BackendCrashes, State
-from pgctl.model.member_report import NO_REPORT, MemberReport
-from pgctl.model.server import Phase, Postmaster
+from pgctl.model.failover import crash_series
+from pgctl.model.members.member import BackendCrashes, State
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
+from pgctl.model.server.server_state import Phase, Postmaster
 
 
 class LastPrimary(NamedTuple):

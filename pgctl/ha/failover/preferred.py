@@ -10,13 +10,13 @@ from typing import NamedTuple
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import election, sync_candidate
-from pgctl.model.election import Blocker, Reason
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn, lag
-from pgctl.model.member import Member
-from pgctl.model.server import Phase
+from pgctl.model.failover import election, sync_candidate
+from pgctl.model.failover.election import Blocker, Reason
+from pgctl.model.members.member import Member
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn, lag
 from pgctl.primitives.units import Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
-from pgctl.model.serving import Cause, FailedProbe
+from pgctl.model.server.server_state import Phase
+from pgctl.model.server.serving import Cause, FailedProbe
 from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 GIVES_WAY = "lead.25"

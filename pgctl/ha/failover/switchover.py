@@ -13,9 +13,9 @@ from pgctl.ha.failover import candidates, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import replay
-from pgctl.model.election import Assume
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.failover.election import Assume
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.wal import replay
 
 ANSWER_WITHIN = 2.0
 """Seconds that the other members have to report all WAL, from when `/status` says where it ends."""

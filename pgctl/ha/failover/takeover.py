@@ -23,12 +23,12 @@ from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import election, failover_outcome, sites, sync_candidate
-from pgctl.model.election import Assume, Election
-from pgctl.model.events import BY_AGENT_EXIT
-from pgctl.model.failover_outcome import Outcome
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.server import Phase, WalEnd
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.failover import election, failover_outcome, sites, sync_candidate
+from pgctl.model.failover.election import Assume, Election
+from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.server.server_state import Phase, WalEnd
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_duration
 
 SYNCHRONOUS_WITHIN = 60.0

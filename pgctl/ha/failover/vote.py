@@ -1,17 +1,17 @@
 """When a synchronous standby stops receiving from the former primary, so that its position counts in an election. Pure.
 
-`model.failover_outcome` says why that is needed. The standby gets an upstream again only from a reading of the DCS that has
-a leader, so it confirms nothing before it knows the result. A standby that cannot read the DCS learns of the election from a
-member that can.
+`model.failover.failover_outcome` says why that is needed. The standby gets an upstream again only from a reading of the DCS
+that has a leader, so it confirms nothing before it knows the result. A standby that cannot read the DCS learns of the
+election from a member that can.
 """
 
 from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View, was_read
-from pgctl.model import election, failover_outcome
-from pgctl.model.cluster import Cluster
-from pgctl.model.server import Phase
-from pgctl.model.settings import SyncMode
+from pgctl.model.failover import election, failover_outcome
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.cluster import Cluster
 
 
 def must_detach(view: View) -> bool:

@@ -1,9 +1,12 @@
-"""Whether the data here lies on the leader's branch of history. Pure. `model.timeline` says how branches are compared."""
+"""Whether the data here lies on the leader's branch of history. Pure.
+
+`model.wal.timelines` says how branches are compared.
+"""
 
 from pgctl.ha.types.view import View
-from pgctl.model import timeline as timelines
-from pgctl.model.server import UNKNOWN_END, ControlData, Phase
-from pgctl.model.timeline import Parting
+from pgctl.model.server.server_state import UNKNOWN_END, ControlData, Phase
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import Parting
 
 _WAS_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
 AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"

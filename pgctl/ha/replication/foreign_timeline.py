@@ -18,10 +18,9 @@ from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.member import Role
-from pgctl.model.server import Phase
+from pgctl.model.members.member import Role
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal import lsns, timelines
 
 
 class Foreign(NamedTuple):

@@ -11,9 +11,9 @@ ends once the settings change.
 from collections.abc import Mapping
 
 from pgctl.ha.types.view import ReadView
-from pgctl.model import config_owners
-from pgctl.model.config_owners import Change
-from pgctl.model.member import SettingsCopy
+from pgctl.model.members.member import SettingsCopy
+from pgctl.model.settings import config_owners
+from pgctl.model.settings.config_owners import Change
 
 CLOCKS_DIFFER = 60.0
 """Seconds by which the clocks of two hosts may be apart."""

@@ -21,11 +21,11 @@ from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import data_assessment
-from pgctl.model.history import History, TimelineClaim, updated_history
-from pgctl.model.server import Phase
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import Step
+from pgctl.model.failover import data_assessment
+from pgctl.model.features.upgrade import Step
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, TimelineClaim, updated_history
 from pgctl.primitives.units import Instant
 
 

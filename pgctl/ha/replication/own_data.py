@@ -1,20 +1,20 @@
 """The assessment of the data here. Pure.
 
-It begins with what every member could work out (`model.data_assessment`), and adds what only this one knows: its files, its
-upstream's timeline history, and whether it lacks WAL that it wrote as the primary.
+It begins with what every member could work out (`model.failover.data_assessment`), and adds what only this one knows: its
+files, its upstream's timeline history, and whether it lacks WAL that it wrote as the primary.
 """
 
 from pgctl.ha.derived import derived
 from pgctl.ha.replication import divergence, foreign_timeline, remote_primary, replay_progress
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.model import data_assessment
-from pgctl.model import lsn as lsns
-from pgctl.model.data_assessment import Assessment, DataState
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.failover import data_assessment
+from pgctl.model.failover.data_assessment import Assessment, DataState
+from pgctl.model.members.member import Role
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 
 
 @derived

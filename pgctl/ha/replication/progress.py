@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Instant
 
 

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 from pgctl.ha.replication import divergence
 from pgctl.ha.types.view import View, was_read
-from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig, Upstream
-from pgctl.model.settings import StandbyCluster
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import StandbyCluster
 
 NAME = "the remote primary"
 _PORT = 5432

@@ -12,10 +12,9 @@ Known weakness: one record that takes longer than HANGS_AFTER, as the copy of a 
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model import lsn as lsns
-from pgctl.model import replay
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal import lsns, replay
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, show_duration
 
 HANGS_AFTER = 20.0

@@ -14,12 +14,13 @@ from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, slot_name
-from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
+from pgctl.model.members.member import Member, Role, slot_name
+from pgctl.model.server.server_config import KnownTimelines, ServerConfig, Upstream
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class KeptUpstream(NamedTuple):

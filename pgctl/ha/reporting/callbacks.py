@@ -15,7 +15,7 @@ from pgctl.ha.types.effects import Answer, ReleaseLease, Request, RunCallback
 from pgctl.ha.types.jobs import CopySlots, Owns, Restart, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 
 Callbacks = tuple[RunCallback, ...]
 

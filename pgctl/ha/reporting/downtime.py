@@ -13,9 +13,9 @@ from pgctl.ha.failover import failsafe, serving
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import sync
-from pgctl.model.events import Refused
-from pgctl.model.server import Phase
+from pgctl.model.event_history.events import Refused
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import sync
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
 

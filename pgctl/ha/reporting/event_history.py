@@ -2,10 +2,10 @@
 
 Others add only an agent's refusal to start, and their own changes of the settings.
 
-`model.events` says what the event history guarantees. The leader writes it last, after everything that a client or member
-waits for. Members report in their own keys what the leader cannot see, such as a reinitialization (`own_events`). Only the
-member that stopped the primary knows when writes ended. Until it reports that, the event has the bounds that the next leader
-saw (`downtime`).
+`model.event_history.events` says what the event history guarantees. The leader writes it last, after everything that a
+client or member waits for. Members report in their own keys what the leader cannot see, such as a reinitialization
+(`own_events`). Only the member that stopped the primary knows when writes ended. Until it reports that, the event has the
+bounds that the next leader saw (`downtime`).
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -17,11 +17,12 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import events, settings_events
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import LEADER_CHANGES, STOPS, Event, Journal, LostWal, Refused, Reported
-from pgctl.model.leader_change import DRIFT
-from pgctl.model.server import Phase
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import LEADER_CHANGES, STOPS, Event, Journal, LostWal, Refused, Reported
+from pgctl.model.event_history.leader_change import DRIFT
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import settings_events
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
 
 _REPLACE_DATA = frozenset({"rewind", "reinitialize", "recover", "clone"})

@@ -3,8 +3,8 @@
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model import serving
-from pgctl.model.server import DiskSpace, Phase
+from pgctl.model.server import serving
+from pgctl.model.server.server_state import DiskSpace, Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes
 

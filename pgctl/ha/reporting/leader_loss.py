@@ -19,12 +19,13 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View, was_read
-from pgctl.model import leader_change, states
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import BY_AGENT_EXIT, Refused
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import State
-from pgctl.model.server import Phase
+from pgctl.model.event_history import leader_change
+from pgctl.model.event_history.events import BY_AGENT_EXIT, Refused
+from pgctl.model.members import states
+from pgctl.model.members.member import State
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
 
 _MISSED = 0.75

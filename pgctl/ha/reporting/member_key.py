@@ -17,11 +17,12 @@ from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import holdups, replay, sync_eligibility
-from pgctl.model.cluster import Status
-from pgctl.model.member import BackendCrashes, Member, Role, State
-from pgctl.model.problem_kinds import ProblemKind
-from pgctl.model.server import Phase
+from pgctl.model.failover import holdups, sync_eligibility
+from pgctl.model.members.member import BackendCrashes, Member, Role, State
+from pgctl.model.members.problem_kinds import ProblemKind
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Status
+from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 
 ARCHIVE_FAILING_FOR = 300.0

@@ -17,11 +17,20 @@ from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Kill
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events as event_model
-from pgctl.model import holdups, leader_change
-from pgctl.model.events import AFTER_LEASE, AT_AGENT_EXIT, LEADER_CHANGES, MAX_RECENT_EVENTS, STOPS, Event, Refused
-from pgctl.model.server import Phase
-from pgctl.model.upgrade import LIVE, Step
+from pgctl.model.event_history import events as event_model
+from pgctl.model.event_history import leader_change
+from pgctl.model.event_history.events import (
+    AFTER_LEASE,
+    AT_AGENT_EXIT,
+    LEADER_CHANGES,
+    MAX_RECENT_EVENTS,
+    STOPS,
+    Event,
+    Refused,
+)
+from pgctl.model.failover import holdups
+from pgctl.model.features.upgrade import LIVE, Step
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 

@@ -18,8 +18,8 @@ from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server import Phase
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import Phase
 
 
 @fact("the server accepts writes", "the server does not accept writes", server.show_phase)

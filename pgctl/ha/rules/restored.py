@@ -14,7 +14,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.rule import Plan, local_rule
 from pgctl.ha.types.view import View
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 
 
 def start(view: View) -> Plan:

@@ -26,12 +26,12 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import membership
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import slot_name
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import LITTLE_WAL, SlotPlan, WantedSlot
-from pgctl.model.values import pair as pair_setting
+from pgctl.model.members.member import slot_name
+from pgctl.model.server.server_config import LITTLE_WAL, SlotPlan, WantedSlot
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.settings import pair_setting
+from pgctl.model.stored import membership
+from pgctl.model.wal.lsns import Lsn
 
 UP = (Phase.PRIMARY, Phase.STANDBY)
 _GIVEN_UP = (

@@ -4,7 +4,7 @@ import re
 
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server import Phase, Slot
+from pgctl.model.server.server_state import Phase, Slot
 
 _TABLE_SYNC_SLOT = r"pg_\d+_sync_\d+_\d+"
 _OTHER_SLOTS_OF_POSTGRESQL = r"pg_createsubscriber_\d+_[0-9a-f]+|pg_conflict_detection"

@@ -26,10 +26,8 @@ from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, State, slot_name
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import (
+from pgctl.model.members.member import Member, State, slot_name
+from pgctl.model.server.server_config import (
     LogicalPlan,
     LogicalResult,
     LogicalSlotMethod,
@@ -39,6 +37,8 @@ from pgctl.model.server_config import (
     has_failover_slots,
     logical_slot_method,
 )
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 COPY_AGAIN_AFTER = 300.0

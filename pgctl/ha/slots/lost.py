@@ -13,8 +13,8 @@ from typing import NamedTuple
 from pgctl.ha import emptied_dcs
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.server import Phase
-from pgctl.model.server_config import WantedSlot
+from pgctl.model.server.server_config import WantedSlot
+from pgctl.model.server.server_state import Phase
 
 
 class KnownSlots(NamedTuple):

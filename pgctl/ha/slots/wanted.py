@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from pgctl.ha.derived import derived
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, slot_name
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import WantedSlot
-from pgctl.model.settings import Settings
-from pgctl.model.values import pair as pair_setting
+from pgctl.model.members.member import Member, slot_name
+from pgctl.model.server.server_config import WantedSlot
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.merge import SLOTS
 from pgctl.primitives.units import Instant
 

@@ -4,8 +4,8 @@ Where members have sites, each commit should have a copy outside the primary's s
 confirms each commit, so it is enough that standbys in other sites rank first. In quorum mode `ANY k` is satisfied by the
 k fastest, which usually are the primary's neighbours. So at most k - 1 neighbours are chosen, and then any k standbys
 include one in another site. The same bound lets the other sites elect a primary: of n voters, n - k + 1 are left, which is
-the q + 1 that `planner` asks for. The setting `synchronous_cross_site` replaces that choice by one of `model.cross_site`.
-Sites only shape the goal, and the planner's proof holds for every goal.
+the q + 1 that `planner` asks for. The setting `synchronous_cross_site` replaces that choice by one of
+`model.failover.cross_site`. Sites only shape the goal, and the planner's proof holds for every goal.
 
 Names are compared without regard to case here, and are spelt as their members spell them.
 """
@@ -17,12 +17,12 @@ from pgctl.ha.sync import evidence, host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import cross_site, election, sites, sync_candidate, sync_eligibility
-from pgctl.model.lsn import Lsn, lag
-from pgctl.model.member import Member, State
-from pgctl.model.server import WalSender
-from pgctl.model.settings import SyncMode
-from pgctl.model.sync import PLACEHOLDER, parse_sync_names
+from pgctl.model.failover import cross_site, election, sites, sync_candidate, sync_eligibility
+from pgctl.model.members.member import Member, State
+from pgctl.model.server.server_state import WalSender
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.sync import PLACEHOLDER, parse_sync_names
+from pgctl.model.wal.lsns import Lsn, lag
 
 RETURN = 3.0
 """After a start of the primary, its synchronous standbys have so many seconds to connect before commits stop waiting.

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from pgctl.ha.sync.planner import Names
 from pgctl.ha.types.view import View
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, WalSender
-from pgctl.model.sync import cut, parse_sync_names
+from pgctl.model.server.server_state import Phase, WalSender
+from pgctl.model.stored.sync import cut, parse_sync_names
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import sync_eligibility
-from pgctl.model.member import State
-from pgctl.model.server import Phase
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import State
+from pgctl.model.server.server_state import Phase
 
 STARTS_WITHIN = 2.0
 """Seconds after a promotion in which the former primary begins to start as a standby, unless it needs a rewind."""

@@ -40,8 +40,9 @@ from typing import NamedTuple
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import addresses, fast_failover
-from pgctl.model.member import Member
+from pgctl.model.failover import fast_failover
+from pgctl.model.members.member import Member
+from pgctl.model.values import addresses
 from pgctl.primitives.units import Instant
 
 CALM = 0.25

@@ -25,9 +25,9 @@ from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.cluster import Revision
-from pgctl.model.server import Phase
-from pgctl.model.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Revision
+from pgctl.model.stored.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
 
 SOON = 0.05
 """While a step is under way, the next cycle runs after so many seconds. A server reloads within milliseconds."""

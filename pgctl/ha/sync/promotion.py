@@ -16,8 +16,8 @@ from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import next_step, planner
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server import Phase
-from pgctl.model.sync import SyncState, parse_sync_names
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.sync import SyncState, parse_sync_names
 
 
 def promotion_sync_state(view: ReadView) -> SyncState:

@@ -11,10 +11,11 @@ waits for two ttl: by then the key of a leader that is gone has ended.
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model import membership, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Tags
-from pgctl.model.settings import Settings
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import Tags
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Instant
 
 

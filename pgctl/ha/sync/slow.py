@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from pgctl.ha.sync import evidence, host_loss
 from pgctl.ha.types.view import View
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.sync import parse_sync_names
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.sync import parse_sync_names
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, show_duration
 
 REMEMBERED = 300.0

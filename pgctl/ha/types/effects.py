@@ -11,20 +11,20 @@ from enum import StrEnum
 from typing import Generic, TypeVar, dataclass_transform
 
 from pgctl.ha.types.jobs import Job, Owns
-from pgctl.model.cluster import Cluster, Revision, Status
-from pgctl.model.events import Journal
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Offer, Ping, Promise
-from pgctl.model.history import History, TimelineClaim
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.permission import Permission
-from pgctl.model.server import Postmaster, ServerState
-from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
-from pgctl.model.sync import SyncState
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.event_history.events import Journal
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.member import Member
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
+from pgctl.model.server.server_state import Postmaster, ServerState
+from pgctl.model.stored.cluster import Cluster, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Offer, Ping, Promise
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, TimelineClaim
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.units import Instant
 
 A = TypeVar("A")

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
-from pgctl.model.holdups import CHECKPOINT_WITHIN, LONGEST_REPLAY
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import State
-from pgctl.model.permission import Permission
-from pgctl.model.server import WalEnd
-from pgctl.model.server_config import ServerConfig, StopMode, Upstream
-from pgctl.model.values.pair import Pair
+from pgctl.model.failover.holdups import CHECKPOINT_WITHIN, LONGEST_REPLAY
+from pgctl.model.members.member import State
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.server.server_state import WalEnd
+from pgctl.model.settings.pair_setting import Pair
+from pgctl.model.wal.lsns import Lsn
 
 
 class Owns(IntEnum):

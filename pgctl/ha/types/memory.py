@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import Member
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 
 Part = TypeVar("Part", bound=tuple[Any, ...])
 

@@ -11,17 +11,17 @@ from typing import ClassVar, TypeGuard, cast
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
 from pgctl.ha.types.memory import Memory, Part
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event, LostWal
-from pgctl.model.failsafe import Promise
-from pgctl.model.member import MemberName, ScheduledRestart, State, Tags
-from pgctl.model.partner import Contact
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import LogicalResult
-from pgctl.model.settings import Settings
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.upgrade import UpgradeProgress
+from pgctl.model.event_history.events import Event, LostWal
+from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.members.member import MemberName, ScheduledRestart, State, Tags
+from pgctl.model.reports.partner import Contact
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import LogicalResult
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failsafe import Promise
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 
 

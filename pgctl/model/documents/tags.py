@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from pgctl.model.member import Tags
+from pgctl.model.members.member import Tags
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_bool, parse_int
 

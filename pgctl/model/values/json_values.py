@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from itertools import repeat
 from typing import Any, Final, TypeVar
 
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Wall, parse_bool
 
 R = TypeVar("R")

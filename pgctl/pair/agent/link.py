@@ -14,12 +14,12 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha import superseded
 from pgctl.ha.types.view import View
-from pgctl.model import partner
-from pgctl.model.documents import member_report
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
-from pgctl.model.partner import Contact, Report
-from pgctl.model.values.pair import Pair, Step
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import Member
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Contact, Report
+from pgctl.model.settings.pair_setting import Pair, Step
+from pgctl.model.wal.lsns import Lsn
 from pgctl.pair import operations
 from pgctl.pair.rules import lag, reports
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
@@ -54,7 +54,7 @@ def report_now(services: SharedServices, view: View, pair: Pair) -> Report:
         with suppress(ServerError):
             view = replace(view, server=view.server.at(services.server.positions(_POSITIONS_WITHIN)))
     report = reports.own_report(view, pair, services.published_state.read().scope)
-    report = report._replace(findings=member_report.write_own(services.published_state.observations))
+    report = report._replace(findings=report_document.write_own(services.published_state.observations))
     last = services.published_state.contact.own
     return report._replace(lag=last.lag if last is not None and report.accepts_writes else None)
 

@@ -6,14 +6,14 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha.replication import remote_primary
-from pgctl.model import hazards, promotion_losses
-from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Cluster
-from pgctl.model.lsn import Lsn
-from pgctl.model.member_report import MemberReport
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
+from pgctl.model.failover import hazards, promotion_losses
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.pair.operations import Superuser
 from pgctl.pair.readiness import Examination, Remote
 from pgctl.postgresql.instance import Instance

@@ -8,13 +8,15 @@ from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
-from pgctl.model import addresses, membership, partner
-from pgctl.model.cluster import Cluster
-from pgctl.model.config_owners import Change
-from pgctl.model.partner import Report
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Pair
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Report
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.settings.pair_setting import Pair
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.pair import networks, readiness
 from pgctl.pair.agent import link
 from pgctl.pair.operations import Admit, NewTerm, Switch

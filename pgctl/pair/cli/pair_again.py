@@ -3,12 +3,13 @@
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.dcs.store import Applied
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.config_owners import Change
-from pgctl.model.member import Member, MemberName
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address, Pair, Step
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.settings.pair_setting import Address, Pair, Step
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.pair import networks, operations, readiness
 from pgctl.pair.cli import roles
 from pgctl.pair.operations import Admit

@@ -1,7 +1,7 @@
 """What `promote-cluster` checks and arranges when the remote primary is no partner, such as a plain PostgreSQL server."""
 
 from pgctl.cli.context import CommandContext
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import operations
 from pgctl.pair.cli import roles

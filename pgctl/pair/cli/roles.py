@@ -7,12 +7,13 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import outcome, permission
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, prompt
-from pgctl.model import forecast, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State
-from pgctl.model.partner import Link, Report
+from pgctl.model.members.member import Member, Role, State
+from pgctl.model.overview import forecast
+from pgctl.model.reports.partner import Link, Report
+from pgctl.model.settings.pair_setting import Pair, Step
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.pair import Pair, Step
 from pgctl.pair import operations, readiness
 from pgctl.pair.operations import NewTerm, Switch
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused

@@ -15,11 +15,11 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.config import distribution, machine
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses, partner
-from pgctl.model.partner import Report
-from pgctl.model.values import json_values
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address, Pair
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Report
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address, Pair
+from pgctl.model.values import addresses, json_values
 from pgctl.pair import networks, operations
 from pgctl.pair.cli import pair_again
 from pgctl.pair.operations import Admit

@@ -5,9 +5,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
-from pgctl.model.cluster import Cluster
-from pgctl.model.partner import Link
-from pgctl.model.values.pair import Step
+from pgctl.model.reports.partner import Link
+from pgctl.model.settings.pair_setting import Step
+from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import readiness
 from pgctl.pair.cli import roles
 from pgctl.primitives.errors import RequestRefused

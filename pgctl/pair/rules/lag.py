@@ -5,9 +5,9 @@ All times are by the primary's monotonic clock, so the clocks of the two sites n
 
 from typing import NamedTuple
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.partner import Lag, Report
+from pgctl.model.reports.partner import Lag, Report
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 _MOST_SAMPLES = 500

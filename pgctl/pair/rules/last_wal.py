@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase
-from pgctl.model.values.pair import Step
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.pair_setting import Step
 
 
 class Attempt(NamedTuple):

@@ -40,11 +40,11 @@ from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import lsn as lsns
-from pgctl.model.cluster import Cluster
-from pgctl.model.partner import Report
-from pgctl.model.server import Phase
-from pgctl.model.values.pair import Pair, Step, Term
+from pgctl.model.reports.partner import Report
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.pair_setting import Pair, Step, Term
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import lsns
 from pgctl.pair.rules import last_wal
 from pgctl.primitives.units import Instant, show_duration
 

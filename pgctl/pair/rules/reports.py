@@ -4,16 +4,17 @@ from pgctl.ha import superseded
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted import LOGICAL
 from pgctl.ha.types.view import View
-from pgctl.model import hazards, membership
-from pgctl.model.backup import BackupState
-from pgctl.model.cluster import Cluster
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role, State
-from pgctl.model.partner import Contact, Report
-from pgctl.model.server import Phase
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address, Pair, Step
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.failover import hazards
+from pgctl.model.features.backups import BackupState
+from pgctl.model.members.member import Role, State
+from pgctl.model.reports.partner import Contact, Report
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address, Pair, Step
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal.lsns import Lsn
 from pgctl.pair.rules import last_wal
 from pgctl.primitives.units import Instant
 

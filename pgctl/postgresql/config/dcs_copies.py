@@ -8,10 +8,10 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.history import History
-from pgctl.model.server import KeptNames
+from pgctl.model.documents import cluster_documents
+from pgctl.model.server.server_state import KeptNames
 from pgctl.model.values import json_values
+from pgctl.model.wal.history import History
 from pgctl.postgresql import files
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.model.observations import Edit
+from pgctl.model.server.observations import Edit
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, paths, rejections

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Mapping
 from contextlib import suppress
 
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import dcs_copies, edits, own_file, parameters, paths, recovery_target, settings_copy

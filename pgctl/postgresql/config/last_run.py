@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.member import FailedStart, PendingParameter
-from pgctl.model.values import json_values, managed_parameters
+from pgctl.model.members.member import FailedStart, PendingParameter
+from pgctl.model.settings import managed_parameters
+from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, parameters, paths
 from pgctl.postgresql.instance import Instance

@@ -6,9 +6,9 @@ Open sessions stay, so such rules do no harm until the next restart or failover.
 from collections.abc import Iterator
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.model import addresses
-from pgctl.model.member import RejectedParameter
-from pgctl.model.values.postgresql_section import ROLES
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.settings.postgresql_section import ROLES
+from pgctl.model.values import addresses
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.options import Options

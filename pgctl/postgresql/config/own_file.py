@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.member import RejectedParameter
+from pgctl.model.members.member import RejectedParameter
 from pgctl.postgresql import files
 from pgctl.postgresql.config import rejections
 from pgctl.postgresql.config import text as config_text

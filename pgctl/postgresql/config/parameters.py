@@ -6,9 +6,9 @@ them on one member alone.
 
 from collections.abc import Mapping
 
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.values import managed_parameters
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.settings import managed_parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.primitives.units import parse_bool

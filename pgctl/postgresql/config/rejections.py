@@ -8,8 +8,8 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from pgctl.model.member import RejectedParameter
-from pgctl.model.values import managed_parameters
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.settings import managed_parameters
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.options import Options
 from pgctl.primitives import spelling

@@ -9,8 +9,8 @@ import struct
 from collections.abc import Iterable
 from pathlib import Path
 
-from pgctl.model.member import RejectedParameter
-from pgctl.model.values import managed_parameters
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.settings import managed_parameters
 from pgctl.postgresql import files, version
 from pgctl.postgresql.options import Options
 

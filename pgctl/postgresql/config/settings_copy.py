@@ -9,8 +9,8 @@ import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from pgctl.model import settings as settings_table
-from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import cluster_documents
+from pgctl.model.settings import settings_table
 from pgctl.postgresql import files
 from pgctl.primitives.errors import ServerError
 

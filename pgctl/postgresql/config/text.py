@@ -5,7 +5,7 @@ Source: PostgreSQL 15, 20.1.2 and 20.5.5 to 20.6.
 
 from collections.abc import Container, Iterable, Mapping
 
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.values import hba_lines, sql_names
 from pgctl.postgresql import conninfo, version
 from pgctl.postgresql.config import parameters

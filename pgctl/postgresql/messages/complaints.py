@@ -8,8 +8,8 @@ it is about WAL and replication or is the last word of a process whose end the p
 import re
 from collections.abc import Iterator, Sequence
 
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.observations import Page
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.server.observations import Page
 from pgctl.postgresql import data_check
 from pgctl.postgresql.messages.entries import OUTPUT, Entry
 from pgctl.postgresql.messages.language import Language

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.model import outside_links, own_sessions
-from pgctl.model.server import KeptNames
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server import outside_links, own_sessions
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import KeptNames
 from pgctl.model.values import json_values
 from pgctl.postgresql import conninfo, files, run
 from pgctl.postgresql import options as pg_options

@@ -3,7 +3,7 @@
 import logging
 import math
 
-from pgctl.model import holdups
+from pgctl.model.failover import holdups
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import progress
 from pgctl.postgresql.process.progress import ProgressDeadline

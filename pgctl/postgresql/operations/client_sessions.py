@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.drains import Closing, Sessions
+from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.units import Seconds

@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config.sections import Credentials
-from pgctl.model import clone_plan
-from pgctl.model.error_messages import Subject
-from pgctl.model.server_config import Upstream
+from pgctl.model.server import clone_plan
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo, files, programs, run, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files

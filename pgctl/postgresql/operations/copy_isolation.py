@@ -1,6 +1,6 @@
 """Finds a server's subscriptions, schedulers and foreign servers, and switches the first two off in a copy.
 
-`model.outside_links` says why. Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman;
+`model.server.outside_links` says why. Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman;
 TimescaleDB's list of parameters.
 """
 
@@ -8,8 +8,8 @@ import logging
 from collections.abc import Iterator
 from pathlib import PurePath
 
-from pgctl.model import outside_links
-from pgctl.model.outside_links import Link, Links
+from pgctl.model.server import outside_links
+from pgctl.model.server.outside_links import Link, Links
 from pgctl.postgresql import files
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance

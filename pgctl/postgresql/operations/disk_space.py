@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model import clone_plan
-from pgctl.model.clone_plan import Volume
+from pgctl.model.server import clone_plan
+from pgctl.model.server.clone_plan import Volume
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import NotBegun, ServerError

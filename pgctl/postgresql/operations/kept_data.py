@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.model.server import KeptData
+from pgctl.model.server.server_state import KeptData
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, remove_data, replaced_data, set_aside

@@ -10,7 +10,7 @@ from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
 
-from pgctl.model.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
+from pgctl.model.server.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.run import Cancelled

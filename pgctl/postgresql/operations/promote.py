@@ -16,8 +16,8 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Postmaster
+from pgctl.model.server.server_state import Postmaster
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance

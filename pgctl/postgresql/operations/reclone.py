@@ -11,11 +11,10 @@ Invariant. No failure leads to a removal: neither that of a measurement, nor of 
 import logging
 from collections.abc import Mapping
 
-from pgctl.model import clone_plan
-from pgctl.model import permission as permissions
-from pgctl.model.clone_plan import ClonePlan
-from pgctl.model.permission import Removal
-from pgctl.model.server_config import Replacement, Upstream
+from pgctl.model.server import clone_plan, permissions
+from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.permissions import Removal
+from pgctl.model.server.server_config import Replacement, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone, disk_space, host_files, outside, remove_data, replaced_data

@@ -8,8 +8,8 @@ import os
 import shutil
 from pathlib import Path
 
-from pgctl.model import permission as permissions
-from pgctl.model.permission import Permission, Removal
+from pgctl.model.server import permissions
+from pgctl.model.server.permissions import Permission, Removal
 from pgctl.postgresql import files
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.errors import ServerError, explained

@@ -20,11 +20,11 @@ from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model import permission as permissions
-from pgctl.model.lsn import Lsn
-from pgctl.model.permission import Permission, Removal
-from pgctl.model.server import REPLACED_FILES, ReplacedData, WalEnd
+from pgctl.model.server import permissions
+from pgctl.model.server.permissions import Permission, Removal
+from pgctl.model.server.server_state import REPLACED_FILES, ReplacedData, WalEnd
 from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import rewinding

@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, start

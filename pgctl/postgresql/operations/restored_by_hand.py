@@ -8,8 +8,8 @@ number the caller has claimed. That timeline is archived at once, as the caller 
 
 from pathlib import Path
 
-from pgctl.model.server import RestoredBackup
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import RestoredBackup
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import own_file, parameters, paths, recovery_target

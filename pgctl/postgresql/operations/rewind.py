@@ -12,9 +12,9 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from pgctl.model import own_sessions
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server import own_sessions
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_state import ControlData
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files

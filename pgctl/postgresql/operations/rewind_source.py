@@ -1,7 +1,7 @@
 """Asks the source of a rewind for what pg_rewind needs of it: a checkpoint on its timeline, and WAL that is gone here."""
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import LITTLE_WAL, Upstream
+from pgctl.model.server.server_config import LITTLE_WAL, Upstream
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files, version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, roles

@@ -23,11 +23,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model import timeline as timelines
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import LITTLE_WAL, Upstream
-from pgctl.model.timeline import Parting, TimelineHistory
+from pgctl.model.server.server_config import LITTLE_WAL, Upstream
 from pgctl.model.values import json_values
+from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, rewinding

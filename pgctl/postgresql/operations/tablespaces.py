@@ -9,8 +9,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl.model import permission as permissions
-from pgctl.model.permission import Permission, Removal
+from pgctl.model.server import permissions
+from pgctl.model.server.permissions import Permission, Removal
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data
 

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-from pgctl.model import own_sessions
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server_config import Upstream
-from pgctl.model.trials import FailedTrial, Trial
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server import own_sessions
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import version
 from pgctl.postgresql.config import requirements
 from pgctl.postgresql.instance import Instance

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 
-from pgctl.model.error_messages import Subject
+from pgctl.model.server.error_messages import Subject
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.options import Options

@@ -8,10 +8,10 @@ Source: PostgreSQL 15, pg_controldata.
 import sys
 from contextlib import suppress
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import permissions, start, start_errors
 from pgctl.postgresql.sql import connection

@@ -4,7 +4,7 @@ import logging
 import signal
 from collections.abc import Iterable
 
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.config import last_run, parameters
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance

@@ -26,9 +26,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from pgctl.model import sync
-from pgctl.model.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN
-from pgctl.model.server import ServerState
+from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN
+from pgctl.model.server.server_state import ServerState
+from pgctl.model.stored import sync
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters

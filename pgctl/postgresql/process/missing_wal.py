@@ -11,8 +11,8 @@ restore_command as its child. Source: XLogFileRead.
 
 import re
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from pgctl.model.member import nothing
-from pgctl.model.server_config import OverriddenSetting, ServerConfig
-from pgctl.model.values import json_values, managed_parameters, postgresql_section
+from pgctl.model.members.member import nothing
+from pgctl.model.server.server_config import OverriddenSetting, ServerConfig
+from pgctl.model.settings import managed_parameters, postgresql_section
+from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import own_file, parameters, paths, spellings

@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model.member import RejectedParameter
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import files, programs
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import own_file, paths, rejections, requirements

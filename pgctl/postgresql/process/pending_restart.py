@@ -7,8 +7,8 @@ lowered limit is pending, but `waits` while pg_control has a higher one.
 
 from collections.abc import Mapping, Sequence
 
-from pgctl.model.member import PendingParameter
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.members.member import PendingParameter
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.config import spellings
 from pgctl.postgresql.config.spellings import Definition
 from pgctl.postgresql.instance import Instance

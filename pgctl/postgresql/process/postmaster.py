@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from pgctl.model.server import ControlData, Postmaster
-from pgctl.model.server_config import StopMode
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import ControlData, Postmaster
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata

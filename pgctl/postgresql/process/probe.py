@@ -10,8 +10,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
+from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model.server_config import ChangeForecast, ServerConfig
+from pgctl.model.server.server_config import ChangeForecast, ServerConfig
 from pgctl.model.values import merge
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files

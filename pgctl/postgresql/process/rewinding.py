@@ -9,7 +9,7 @@ mark lies beside it. It holds the inode of pg_control, so that it does not apply
 import shutil
 from pathlib import Path
 
-from pgctl.model.timeline import Parting
+from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql import files
 from pgctl.primitives.errors import ServerError
 

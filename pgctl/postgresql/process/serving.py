@@ -8,8 +8,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.server import Postmaster
-from pgctl.model.serving import Cause
+from pgctl.model.server.server_state import Postmaster
+from pgctl.model.server.serving import Cause
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters

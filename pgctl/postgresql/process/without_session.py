@@ -10,9 +10,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData, Phase, Postmaster, ServerState
+from pgctl.model.server.server_state import ControlData, Phase, Postmaster, ServerState
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import serving

@@ -9,11 +9,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgctl.config import machine
-from pgctl.model import memory_limits
-from pgctl.model.error_messages import Subject
-from pgctl.model.member import RejectedParameter, nothing
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.values import postgresql_section
+from pgctl.model.members.member import RejectedParameter, nothing
+from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.settings import memory_limits, postgresql_section
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files

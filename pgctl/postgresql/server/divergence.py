@@ -1,11 +1,11 @@
 """Compares the local WAL with another server's: whether it has diverged, and what only this server has."""
 
-from pgctl.model import timeline as timelines
-from pgctl.model.events import LostWal
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import Parting, TimelineHistory
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding

@@ -10,14 +10,11 @@ from functools import partial
 from typing import Self
 
 from pgctl.config.sections import BootstrapSection, PostgresSection
-from pgctl.model.clone_plan import ClonePlan
-from pgctl.model.drains import Closing, Sessions
-from pgctl.model.events import LostWal
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import FailedStart, RejectedParameter, State
-from pgctl.model.permission import Permission
-from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
-from pgctl.model.server_config import (
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.members.member import FailedStart, RejectedParameter, State
+from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_config import (
     ChangeForecast,
     LogicalPlan,
     LogicalResult,
@@ -27,8 +24,11 @@ from pgctl.model.server_config import (
     StopMode,
     Upstream,
 )
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.server.server_state import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.stored.drains import Closing, Sessions
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import last_run, recovery_target

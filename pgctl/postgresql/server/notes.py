@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.history import History
-from pgctl.model.server import KeptData, KeptNames, Phase, ReplacedData, ServerState
+from pgctl.model.server.server_state import KeptData, KeptNames, Phase, ReplacedData, ServerState
+from pgctl.model.wal.history import History
 from pgctl.postgresql import files, listening
 from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.config.last_run import LastRun

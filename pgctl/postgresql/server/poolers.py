@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.settings.poolers import Pooler
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries

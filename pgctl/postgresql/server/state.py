@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model.server import LastBackup, Phase, Postmaster, ServerState
+from pgctl.model.server.server_state import LastBackup, Phase, Postmaster, ServerState
 from pgctl.postgresql import files
 from pgctl.postgresql.config import last_run
 from pgctl.postgresql.config.last_run import LastRun

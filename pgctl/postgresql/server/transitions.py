@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 
-from pgctl.model.server import RUNNING, Phase
+from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.primitives.errors import ServerError
 
 

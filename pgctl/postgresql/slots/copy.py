@@ -16,9 +16,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import LogicalSlotMethod, ServerConfig, Upstream, logical_slot_method
+from pgctl.model.server.server_config import LogicalSlotMethod, ServerConfig, Upstream, logical_slot_method
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files, version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection

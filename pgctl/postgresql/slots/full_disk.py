@@ -13,8 +13,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from itertools import pairwise
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import LITTLE_WAL
+from pgctl.model.server.server_config import LITTLE_WAL
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata

@@ -13,11 +13,11 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Slot
-from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream, WantedSlot
+from pgctl.model.server.server_config import LogicalPlan, LogicalResult, Upstream, WantedSlot
+from pgctl.model.server.server_state import Slot
 from pgctl.model.values.sql_names import quoted
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import physical as physical_slots

@@ -7,9 +7,9 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from pgctl.model import lsn as lsns
-from pgctl.model.server_config import SlotPlan, Upstream
+from pgctl.model.server.server_config import SlotPlan, Upstream
 from pgctl.model.values.sql_names import quoted
+from pgctl.model.wal import lsns
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import full_disk

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Sequence
 from contextlib import ExitStack
 
-from pgctl.model.server import Slot
+from pgctl.model.server.server_state import Slot
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed

@@ -22,9 +22,10 @@ import psycopg2
 import psycopg2.extensions as ext
 
 from pgctl.config.sections import Credentials
-from pgctl.model import addresses, own_sessions
-from pgctl.model.server_config import Upstream
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.server import own_sessions
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.values import addresses
 from pgctl.postgresql import conninfo, files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives import resolver

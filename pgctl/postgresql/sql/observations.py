@@ -5,8 +5,8 @@ No cycle may wait for that: DROP SUBSCRIPTION locks pg_subscription for as long 
 
 from typing import NamedTuple
 
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import ChecksumFailures, Limit, Subscription
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import ChecksumFailures, Limit, Subscription
 from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.units import Instant
 

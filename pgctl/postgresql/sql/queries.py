@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.model import lsn as lsns
-from pgctl.model import sync
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase, Positions, Slot, WalSender
+from pgctl.model.server.server_state import Phase, Positions, Slot, WalSender
+from pgctl.model.stored import sync
 from pgctl.model.values import json_values
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, wraparound
 from pgctl.primitives.units import Instant, Seconds

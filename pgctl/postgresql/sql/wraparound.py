@@ -6,7 +6,7 @@ Source: PostgreSQL 15, 25.1.5 Preventing Transaction ID Wraparound Failures.
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pgctl.model.serving import ID_LIMIT, OLD, Holder, Wraparound
+from pgctl.model.server.serving import ID_LIMIT, OLD, Holder, Wraparound
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant

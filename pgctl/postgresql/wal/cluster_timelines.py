@@ -9,11 +9,11 @@ pg_wal.
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).
 """
 
-from pgctl.model import timeline as timelines
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import KnownTimelines
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server.server_config import KnownTimelines
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import timeline_history

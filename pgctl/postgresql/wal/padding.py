@@ -10,7 +10,9 @@ replay ignores and no consumer applies. Source: PostgreSQL 15, xlog.c (ShutdownX
 
 import math
 
-from pgctl.model import holdups, replay, sync
+from pgctl.model.failover import holdups
+from pgctl.model.stored import sync
+from pgctl.model.wal import replay
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection

@@ -19,10 +19,10 @@ import logging
 import struct
 from contextlib import suppress
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import ControlData
 from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection

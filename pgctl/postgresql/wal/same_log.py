@@ -15,12 +15,11 @@ import os
 import re
 from contextlib import suppress
 
-from pgctl.model import lsn as lsns
-from pgctl.model import timeline as timelines
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData, WalEnd
-from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import Parting, TimelineHistory
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import ControlData, WalEnd
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments, timeline_history, waldump

@@ -2,9 +2,9 @@
 
 from contextlib import suppress
 
-from pgctl.model import timeline as timelines
-from pgctl.model.server_config import Upstream
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection

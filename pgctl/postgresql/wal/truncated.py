@@ -10,7 +10,7 @@ Source: PostgreSQL 15, xlog.c (XLogFileInitInternal), xlogrecovery.c (XLogPageRe
 import logging
 import os
 
-from pgctl.model.server import ControlData
+from pgctl.model.server.server_state import ControlData
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments
 

@@ -13,11 +13,11 @@ from bisect import bisect_left
 from contextlib import suppress
 from typing import NamedTuple
 
-from pgctl.model import lsn as lsns
-from pgctl.model.events import LostWal
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import UNKNOWN_END, WalEnd
-from pgctl.model.timeline import Stretch
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.server.server_state import UNKNOWN_END, WalEnd
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Stretch
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments

@@ -6,7 +6,7 @@ from pgctl.agent.extension import Extension
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.handlers import Handler
 from pgctl.agent.shared.services import SharedServices
-from pgctl.model.values.etcd_status import EtcdHost
+from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.units import Seconds
 from pgctl.rest.operation import Document, DryRun
 from pgctl.setup import etcd_members, etcd_program, operations

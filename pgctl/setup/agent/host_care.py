@@ -9,7 +9,7 @@ from pgctl.agent.shared.tasks import Task
 from pgctl.agent.system import memory
 from pgctl.dcs import keys
 from pgctl.ha.types.view import View
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Seconds
 from pgctl.setup import admission, etcd_leader, renewal, repair

@@ -13,7 +13,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.layout import Layout
 from pgctl.dcs import keys
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import net
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import admission, ca, renewal

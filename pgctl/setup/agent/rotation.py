@@ -9,9 +9,8 @@ from contextlib import suppress
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
-from pgctl.model import addresses
-from pgctl.model.values import json_values
-from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT
+from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, ca, etcd_program, host, operations, renewal

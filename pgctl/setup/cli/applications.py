@@ -8,7 +8,7 @@ from pgctl.cli import session
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, sql_names
 from pgctl.primitives.errors import OutcomeUnknown, UsageError
 from pgctl.primitives.units import Seconds

@@ -11,7 +11,7 @@ from pgctl.config import dcs_url, load, machine, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.setup import ca, configuration, defaults, host, plan, survey

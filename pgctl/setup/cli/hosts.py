@@ -13,10 +13,11 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import messages
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
-from pgctl.model import addresses, expectations, membership
-from pgctl.model.expectations import Expected
-from pgctl.model.member import State
-from pgctl.model.values import json_values
+from pgctl.model.members.member import State
+from pgctl.model.overview import expectations
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.stored import membership
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count

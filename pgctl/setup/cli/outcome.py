@@ -8,10 +8,10 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import outcome
 from pgctl.config import build, load
 from pgctl.config.reader import Reader
-from pgctl.model import sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import State
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import State
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Seconds, show_list
 from pgctl.setup.cli import hosts, proxy_faults, proxy_members

@@ -6,10 +6,9 @@ from dataclasses import replace
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.config.layout import Layout
 from pgctl.config.sections import PostgresSection
-from pgctl.model import addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.values import json_values
-from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses, json_values
 from pgctl.setup.proxy import access
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.proxies import STATUS

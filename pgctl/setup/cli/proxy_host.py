@@ -13,14 +13,13 @@ from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied
-from pgctl.model import addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.config_owners import Change
-from pgctl.model.drains import Drain
-from pgctl.model.settings import Settings
-from pgctl.model.values import json_values
-from pgctl.model.values import proxy as proxy_setting
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings import proxy_setting
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.drains import Drain
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives import net
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Seconds, show_list
 from pgctl.setup import operations

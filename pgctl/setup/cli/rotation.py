@@ -10,11 +10,11 @@ from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult
 from pgctl.config import load
-from pgctl.model import addresses, membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.values import sql_names
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.members.member import Member
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses, sql_names
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 
 from pgctl.cli.context import CommandContext
-from pgctl.model.values.etcd_status import EtcdStatus, describe
+from pgctl.model.reports.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members

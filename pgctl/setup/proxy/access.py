@@ -13,9 +13,9 @@ import ipaddress
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.settings.proxy_setting import POOLER_PORT, Proxy
 from pgctl.model.values import hba_lines, json_values, merge
-from pgctl.model.values.poolers import Pooler
-from pgctl.model.values.proxy import POOLER_PORT, Proxy
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 

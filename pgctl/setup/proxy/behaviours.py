@@ -11,7 +11,7 @@ A change to `programs` that a client can notice needs a row here.
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pgctl.model.settings import Consent, Settings
+from pgctl.model.settings.settings_table import Consent, Settings
 from pgctl.primitives.units import parse_bool
 from pgctl.setup.proxy import programs
 from pgctl.setup.proxy.programs import HAPROXY, PGBOUNCER, Program

@@ -13,9 +13,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
-from pgctl.model import addresses
-from pgctl.model.settings import Consent, Settings
-from pgctl.model.values.proxy import (
+from pgctl.model.settings.proxy_setting import (
     HEALTH_PORT,
     MEMBER_PORT,
     POOLER_PORT,
@@ -25,6 +23,8 @@ from pgctl.model.values.proxy import (
     WRITE_PORT,
     Proxy,
 )
+from pgctl.model.settings.settings_table import Consent, Settings
+from pgctl.model.values import addresses
 from pgctl.setup.configuration import REST_PORT
 from pgctl.setup.proxy import access
 from pgctl.setup.proxy.places import DIRECTORY, SOCKETS, WAKE_PORT

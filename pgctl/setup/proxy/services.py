@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from pgctl.config import distribution, machine, privileges
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import WRITE_PORT, Proxy
+from pgctl.model.settings.proxy_setting import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, host, obstacles, renewal

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import host
 from pgctl.setup.proxy.places import BEHAVIOURS, DIRECTORY

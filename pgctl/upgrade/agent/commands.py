@@ -8,11 +8,11 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Rejected
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import View, was_read, with_reading
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import MemberName
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.members.member import MemberName
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
 from pgctl.rest.operation import DryRun
 from pgctl.upgrade.agent import on_server

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.handlers import Handler
-from pgctl.model.server import ServerState
+from pgctl.model.server.server_state import ServerState
 from pgctl.upgrade import operations
 from pgctl.upgrade.agent import commands, jobs, own_restart
 from pgctl.upgrade.postgresql import place

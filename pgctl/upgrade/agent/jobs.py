@@ -6,8 +6,8 @@ from functools import partial
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Owns
-from pgctl.model.server_config import StopMode
-from pgctl.model.upgrade import UpgradeProgress
+from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.agent.on_server import data_upgrade, live_upgrade
 from pgctl.upgrade.rules.jobs import (

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.model.upgrade import UpgradeProgress
+from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server

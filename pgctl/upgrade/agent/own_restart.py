@@ -15,7 +15,7 @@ from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import data_dir_lock, updates
 from pgctl.config import units
-from pgctl.model.agent_advice import AGENT
+from pgctl.model.overview.agent_advice import AGENT
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest.operation import DryRun
 from pgctl.setup import host

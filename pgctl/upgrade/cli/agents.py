@@ -8,8 +8,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.session import Login, Session
 from pgctl.cli.target import server_addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import PgctlError
 from pgctl.rest.operation import DryRun
 from pgctl.upgrade import operations, outdated

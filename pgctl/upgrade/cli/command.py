@@ -12,8 +12,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
-from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import Forecast
+from pgctl.model.overview.forecast import Forecast
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
 from pgctl.rest import schema

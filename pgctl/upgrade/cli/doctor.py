@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import upgrade_status
-from pgctl.model.cluster import Cluster
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
+from pgctl.model.overview import upgrade_status
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict.checks import Check, stored
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading

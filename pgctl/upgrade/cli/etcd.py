@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.etcd_status import EtcdHost
+from pgctl.model.reports.etcd_status import EtcdHost
+from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.operation import DryRun
 from pgctl.setup.operations import RESTART_ETCD
 

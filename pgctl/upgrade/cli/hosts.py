@@ -3,8 +3,8 @@
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
-from pgctl.model import backup
-from pgctl.model.upgrade import FORMAT
+from pgctl.model.features import backups
+from pgctl.model.features.upgrade import FORMAT
 from pgctl.model.values import json_values
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
@@ -46,7 +46,7 @@ def binaries(reading: Reading) -> Iterator[Finding]:
 
 def pgbackrest(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.equipped.items():
-        if host.pgbackrest and (needed := backup.pgbackrest_needed(host.pgbackrest, reading.to)):
+        if host.pgbackrest and (needed := backups.pgbackrest_needed(host.pgbackrest, reading.to)):
             yield Finding(
                 f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
                 f"it has version {host.pgbackrest}, and archive_command calls it",

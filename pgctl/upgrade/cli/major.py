@@ -3,12 +3,12 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import upgrade_status
-from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, poolers_wait
-from pgctl.model.member import Member
-from pgctl.model.membership import is_leading, is_streaming
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import Member
+from pgctl.model.overview import upgrade_status
+from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, poolers_wait
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import is_leading, is_streaming
 from pgctl.primitives.units import show_bytes, show_duration, show_version
 from pgctl.upgrade.cli import checks, hosts, rollback
 from pgctl.upgrade.cli.checks import Obstacle

@@ -8,9 +8,10 @@ from pgctl.cli.operations import outcome
 from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
-from pgctl.model import membership, upgrade_status
-from pgctl.model.cluster import Cluster
-from pgctl.model.upgrade import IN_PLACE, Step, UpgradePlan
+from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
+from pgctl.model.overview import upgrade_status
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest.operation import DryRun, Operation, Q
 from pgctl.upgrade import operations

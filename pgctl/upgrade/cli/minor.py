@@ -9,12 +9,13 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login
-from pgctl.model import agent_advice, forecast, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.expectations import Expected
-from pgctl.model.forecast import Forecast
-from pgctl.model.member import Member, State
-from pgctl.model.picture import Picture
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import Member, State
+from pgctl.model.overview import agent_advice, forecast
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.overview.forecast import Forecast
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
 from pgctl.upgrade.cli.agents import Agents

@@ -13,9 +13,8 @@ from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Step
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.session import Login
-from pgctl.model import agent_advice
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import agent_advice, pictures
+from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade import outdated
 from pgctl.upgrade.cli import agents, minor
 from pgctl.upgrade.cli.minor import Installed

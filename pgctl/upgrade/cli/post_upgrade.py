@@ -6,7 +6,7 @@ Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analy
 from collections.abc import Callable, Iterator
 
 from pgctl.cli.session import Login, Session, SqlError
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.sql_names import quoted
 from pgctl.upgrade.cli import read
 

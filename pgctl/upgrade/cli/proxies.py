@@ -8,8 +8,8 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.session import Login, Session, SqlError
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.proxy import POOLER_PORT, WRITE_PORT
+from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import show_list
 from pgctl.rest import schema

@@ -6,9 +6,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.session import NEEDS_PASSWORD, Login, Session, SqlError
 from pgctl.cli.target import server_addresses
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import slot_name
+from pgctl.model.members.member import slot_name
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.upgrade import operations

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import Forecast, WritesWait, poolers_wait
-from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.model.features.upgrade import Step, UpgradePlan
+from pgctl.model.overview.forecast import Forecast, WritesWait, poolers_wait
+from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules import parts
 

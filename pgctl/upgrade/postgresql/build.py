@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start

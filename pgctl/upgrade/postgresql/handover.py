@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.run import Cancelled, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.clock import Clock

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model.member import RejectedParameter
+from pgctl.model.members.member import RejectedParameter
 from pgctl.postgresql import files, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options

@@ -14,8 +14,8 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl.model import lsn as lsns
-from pgctl.model.server import ControlData
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal import lsns
 from pgctl.postgresql import files, listening, programs
 from pgctl.postgresql.config import paths
 from pgctl.postgresql.instance import Instance

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from pgctl.model.upgrade import UpgradeProgress
+from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.primitives.clock import Clock
 
 Report = Callable[[UpgradeProgress], None]

@@ -13,9 +13,9 @@ import hashlib
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.upgrade import SLOTS
+from pgctl.model.features.upgrade import SLOTS
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
 from pgctl.primitives.clock import Clock

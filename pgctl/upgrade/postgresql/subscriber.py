@@ -5,8 +5,8 @@ Source: PostgreSQL 17, 29.2 Subscription, 9.28.6 Replication Management Function
 
 from collections.abc import Callable, Iterable
 
-from pgctl.model import lsn as lsns
 from pgctl.model.values import sql_names
+from pgctl.model.wal import lsns
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.objects import SUBSCRIPTION

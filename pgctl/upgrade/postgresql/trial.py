@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pgctl.model import own_sessions
+from pgctl.model.server import own_sessions
 from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login

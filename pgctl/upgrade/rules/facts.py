@@ -4,8 +4,8 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server import Phase
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
+from pgctl.model.server.server_state import Phase
 from pgctl.upgrade.rules import fallback, in_place, live, rollback
 from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 

@@ -17,7 +17,7 @@ from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView
-from pgctl.model.upgrade import AUTOMATIC
+from pgctl.model.features.upgrade import AUTOMATIC
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FallBack
 

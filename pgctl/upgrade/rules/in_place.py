@@ -23,13 +23,14 @@ from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import membership, states
-from pgctl.model import picture as pictures
-from pgctl.model import timeline as timelines
-from pgctl.model.cluster import Cluster
-from pgctl.model.expectations import Expected
-from pgctl.model.picture import Picture
-from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.members import states
+from pgctl.model.overview import pictures
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import timelines
 from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import parts
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData

@@ -1,8 +1,8 @@
 """The jobs of major upgrades, as values."""
 
 from pgctl.ha.types.jobs import Job, Owns
-from pgctl.model.member import State
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.members.member import State
+from pgctl.model.server.server_config import ServerConfig, Upstream
 
 
 class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=False):

@@ -34,12 +34,12 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.lsn import lag
-from pgctl.model.member import slot_name
-from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.members.member import slot_name
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import lag
 from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import in_place
 from pgctl.upgrade.rules.jobs import (

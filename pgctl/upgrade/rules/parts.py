@@ -3,9 +3,10 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
-from pgctl.model import membership, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import MemberName
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import MemberName
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 
 
 class Parts(NamedTuple):

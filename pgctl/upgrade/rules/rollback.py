@@ -26,10 +26,10 @@ from pgctl.ha.types.effects import SetSlots, StartJob
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
-from pgctl.model.server_config import SlotPlan
-from pgctl.model.upgrade import Step
+from pgctl.model.features.upgrade import Step
+from pgctl.model.server.server_config import SlotPlan
+from pgctl.model.server.server_state import Phase
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade

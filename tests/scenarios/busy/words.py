@@ -12,7 +12,7 @@ from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types.jobs import Owns, Stop
-from pgctl.model.member_report import MemberReport
+from pgctl.model.reports.member_report import MemberReport
 from tests.scenarios.reader import NOW
 
 JOBS = {"prepare": Stop(checkpoint=True, handover=True, optional=True)}

@@ -9,7 +9,7 @@ promise a 12  released                         the promise has ended early
 
 from dataclasses import replace
 
-from pgctl.model.failsafe import HandoverReport, Offer
+from pgctl.model.stored.failsafe import HandoverReport, Offer
 
 JOBS = {}
 REQUEST = 9

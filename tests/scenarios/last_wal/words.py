@@ -5,7 +5,7 @@ job replay              the repositories are replayed for term 3
 """
 
 from pgctl.ha.types.jobs import ReplayRepositories, Stop
-from pgctl.model.values.pair import Pair, Term
+from pgctl.model.settings.pair_setting import Pair, Term
 
 JOBS = {
     "prepare-switch": Stop(checkpoint=True, handover=True, optional=True, to_partner=True),

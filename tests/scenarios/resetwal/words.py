@@ -8,8 +8,8 @@ followed a  [withheld]                  the last configuration has named that up
 
 from dataclasses import replace
 
-from pgctl.model.server_config import ServerConfig, Upstream
-from pgctl.model.timeline import Parting
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.wal.timelines import Parting
 
 
 def reset(draft, _words):

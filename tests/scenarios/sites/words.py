@@ -8,7 +8,7 @@ cluster  current-site east  [site-first]       the last leader's site in `/statu
 
 from dataclasses import replace
 
-from pgctl.model.settings import CrossSite
+from pgctl.model.settings.settings_table import CrossSite
 
 JOBS = {}
 

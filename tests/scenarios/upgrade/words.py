@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Owns, Rebuild
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import RUNNING, Phase
+from pgctl.model.server.server_state import RUNNING, Phase
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import jobs

@@ -11,8 +11,8 @@ from math import inf
 from typing import NamedTuple
 
 from pgctl.cli.commands.inspect import history as history_command
-from pgctl.model import event_text, leader_change
-from pgctl.model.events import LEADER_CHANGES, Event
+from pgctl.model.event_history import event_text, leader_change
+from pgctl.model.event_history.events import LEADER_CHANGES, Event
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import SCHEDULED_RESTART, Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, Record, WritesBegan, WritesEnded

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import TypeVar
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from tests.sim import modes
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.checks.journal import SLOWEST_START

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.verdict.observed import REPEATED_CRASHES
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.logical_model import FEED

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from pgctl.model.sync import SyncState
+from pgctl.model.stored.sync import SyncState
 from tests.sim import sync_names_model
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched

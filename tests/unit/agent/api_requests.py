@@ -8,7 +8,7 @@ from pgctl.agent.api import routes
 from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model.failsafe import Ping
+from pgctl.model.stored.failsafe import Ping
 from pgctl.primitives.units import Instant
 from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.snapshots import NOW, WALL, cluster, primary, snapshot, standby

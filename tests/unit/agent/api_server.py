@@ -11,7 +11,7 @@ from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import Command
 from pgctl.config.sections import RestSection
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent import snapshots

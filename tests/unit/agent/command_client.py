@@ -15,11 +15,11 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, JobState, MemberConfig, RestartRequest, View
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import MemberName, RejectedParameter, ScheduledRestart
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, Postmaster, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import MemberName, RejectedParameter, ScheduledRestart
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import MemberClient

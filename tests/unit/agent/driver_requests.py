@@ -6,17 +6,17 @@ from typing import Any
 from pgctl.ha.types import effects
 from pgctl.ha.types.effects import RenewLease, Request
 from pgctl.ha.types.jobs import Stop
-from pgctl.model.cluster import Revision, Status
-from pgctl.model.events import Journal
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, TimelineClaim
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Postmaster
-from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.event_history.events import Journal
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
+from pgctl.model.server.server_state import Postmaster
+from pgctl.model.stored.cluster import Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, TimelineClaim
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 ME = MemberName("a")

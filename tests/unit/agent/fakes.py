@@ -34,16 +34,16 @@ from pgctl.config.sections import BootstrapSection, CtlSection, WatchdogSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, MoveFence, PublishMember
 from pgctl.ha.types.view import MemberConfig
-from pgctl.model.clone_plan import ClonePlan
-from pgctl.model.failsafe import Promise
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, State
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import ControlData, Phase, Positions, ServerState
-from pgctl.model.server_config import Replacement, ServerConfig, SlotPlan, StopMode, Upstream
-from pgctl.model.settings import Settings
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.members.member import Member, MemberName, State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.server_config import Replacement, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.server.server_state import ControlData, Phase, Positions, ServerState
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.failsafe import Promise
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.postgresql.server import Server

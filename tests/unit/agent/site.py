@@ -9,12 +9,12 @@ from pgctl.config.sections import RestSection
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.events import Event, Journal, Refused
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter
-from pgctl.model.server import DiskSpace, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.members.member import Member, MemberName, PendingParameter
+from pgctl.model.server.server_state import DiskSpace, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots

@@ -8,13 +8,13 @@ from pgctl.agent.shared.tasks import Tasks
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, JobState, Lease, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import tags
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, Postmaster, ServerState
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent.fakes import no_promise
 

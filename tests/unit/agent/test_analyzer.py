@@ -9,7 +9,7 @@ from pgctl.agent.workers import analyzer
 from pgctl.agent.workers.analyzer import Analyzer
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.jobs import Stop
-from pgctl.model.settings import Settings
+from pgctl.model.settings.settings_table import Settings
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services

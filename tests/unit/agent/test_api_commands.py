@@ -9,10 +9,10 @@ import pytest
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.operations import Forget, Reinitialize, Restart
 from tests.unit.agent import snapshots

@@ -11,12 +11,12 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Promote, Rebuild, Rewind
 from pgctl.ha.types.view import Decision, View
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import Role
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant
 from tests.unit.agent.snapshots import (
     END,

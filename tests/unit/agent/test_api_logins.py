@@ -9,7 +9,7 @@ import pytest
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.config.sections import Credentials, RestSection
-from pgctl.model.access_grants import Grant
+from pgctl.model.stored.access_grants import Grant
 from pgctl.model.values import json_values
 from tests.unit.agent import snapshots
 from tests.unit.agent.all_handlers import HANDLERS

@@ -6,8 +6,8 @@ from dataclasses import replace
 from pgctl.agent.api import metrics
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.primitives.units import Instant
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import END, NOW, WALL, cluster, host, primary, snapshot, standby

@@ -12,16 +12,16 @@ from pgctl.agent.api import routes
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
-from pgctl.model import events
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event, Journal, Refused
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter, ScheduledRestart
-from pgctl.model.server import DiskSpace, Phase, ServerState, WalSender
-from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.members.member import PendingParameter, ScheduledRestart
+from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, WalSender
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 from tests.unit.agent import snapshots

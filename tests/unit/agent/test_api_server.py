@@ -23,13 +23,13 @@ from pgctl.agent.api.connection import SLOWEST
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
 from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import View
-from pgctl.model import failsafe
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import MemberName
-from pgctl.model.server import Phase, Positions
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import MemberName
+from pgctl.model.server.server_state import Phase, Positions
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import failsafe
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import ConfigError, PeerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations

@@ -11,8 +11,8 @@ from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.agent.shared.observations import Part
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
-from pgctl.model.member_report import MemberReport
-from pgctl.model.server import Phase, Postmaster, ServerState
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
 from pgctl.postgresql.server import Server
 from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model import events
+from pgctl.model.event_history import events
 from tests.unit.agent.command_client import CommandClient
 
 BEGIN = {"step": "begin", "member": "a", "seconds": 60}

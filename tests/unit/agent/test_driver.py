@@ -32,16 +32,16 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Job, Promote, Restart, StartPrimary, Stop
 from pgctl.ha.types.view import Lease
-from pgctl.model.cluster import Cluster, Revision, Status
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.history import History
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
-from pgctl.model.settings import Settings
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.members.member import Member
+from pgctl.model.server.server_config import ServerConfig, SlotPlan, Upstream
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
+from pgctl.model.wal.history import History
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome

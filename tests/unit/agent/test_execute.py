@@ -13,15 +13,23 @@ from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, ReinitRequest, View
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, Tags
-from pgctl.model.server import Phase, Postmaster, ServerState, Slot
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import (
+    FailedStart,
+    Member,
+    MemberName,
+    PendingParameter,
+    RejectedParameter,
+    ScheduledRestart,
+    Tags,
+)
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState, Slot
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant, version_number
 from pgctl.rest import operations

@@ -11,8 +11,8 @@ from pgctl.agent.exit_switchover import LONGEST, ExitSwitchover
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import Stop
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations
 from tests.unit.agent.fakes import FakeAgent, eventually

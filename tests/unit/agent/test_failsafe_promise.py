@@ -8,9 +8,9 @@ import pytest
 from pgctl.agent.shared import failsafe_promise
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.model import failsafe
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.settings import Settings
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import failsafe
+from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakePromiseFile

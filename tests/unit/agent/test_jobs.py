@@ -22,14 +22,14 @@ from pgctl.ha.types.jobs import (
     StartStandby,
     Stop,
 )
-from pgctl.model.clone_plan import ClonePlan
-from pgctl.model.events import LostWal
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import FailedStart, PendingParameter, State
-from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig, StopMode, Upstream
-from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.members.member import FailedStart, PendingParameter, State
+from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.poolers import Pooler
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql.process.holdups import Ended
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Seconds

@@ -12,9 +12,9 @@ from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.ha import lease_renewal
 from pgctl.ha.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
-from pgctl.model import settings
-from pgctl.model.member import Member, MemberName
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault
 from tests.unit.agent.fakes import PATIENCE, FakeAgent
@@ -58,7 +58,7 @@ def test_where_readings_help_it_waits_for_the_end_of_a_cycle(leading: bool, leas
 @pytest.mark.parametrize("leading", [True, False])
 def test_with_the_settings_of_new_clusters_each_cycle_is_followed_by_one_renewal(leading: bool) -> None:
     """A leader's rest that ended before the next cycle would cost a reading of its own."""
-    ttl, loop_wait = (settings.NEW_CLUSTER[name] for name in ("ttl", "loop_wait"))
+    ttl, loop_wait = (settings_table.NEW_CLUSTER[name] for name in ("ttl", "loop_wait"))
     status = LeaseStatus(Instant(100), ttl, leading, after_readings=True)
     assert lease_renewal.pause(status) > loop_wait + 0.25
     assert lease_renewal.due_after_cycle(status, replace(status, now=Instant(100.2 - loop_wait)))

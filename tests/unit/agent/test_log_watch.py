@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.config.sections import PostgresSection
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.server import Server
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import FakeClock, rest_services

@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
-from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream
+from pgctl.model.server.server_config import LogicalPlan, LogicalResult, Upstream
 from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually, no_thread
 
 A = Upstream("a", "192.0.2.1", 5432)

@@ -12,9 +12,9 @@ from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import Answer, EffectOutcome
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import MemberName
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.members.member import MemberName
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Seconds, Wall
 from pgctl.rest import operations
 from tests.inproc import CallOutcome, Fault, InprocStore

@@ -16,7 +16,7 @@ from pgctl.agent import program, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.system import systemd
 from pgctl.config import load, local
-from pgctl.model.failsafe import Ping, Promise
+from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant

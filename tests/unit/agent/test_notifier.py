@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from pgctl.agent.notifier import Notifier
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from tests.unit.agent.fakes import FakeClock
 
 

@@ -17,13 +17,13 @@ from pgctl.agent.api.members import Heard, Members
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
-from pgctl.model import membership
-from pgctl.model.cluster import Status
-from pgctl.model.events import Event, Journal
-from pgctl.model.lsn import Lsn
-from pgctl.model.settings import Settings
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers

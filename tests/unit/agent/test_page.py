@@ -14,10 +14,10 @@ import pytest
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.config.sections import Credentials
 from pgctl.model.documents import tags
-from pgctl.model.events import Event, Journal, Refused
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import MemberName
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.members.member import MemberName
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.rest import operations
 from tests.unit.agent import browser, site
 from tests.unit.agent.browser import Browser

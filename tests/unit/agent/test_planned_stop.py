@@ -7,9 +7,9 @@ import pytest
 from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.model import holdups
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
+from pgctl.model.failover import holdups
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.errors import NotBegun
 from tests.unit.agent.fakes import FakeClock, FakeServer
 

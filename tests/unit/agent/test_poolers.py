@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.agent.workers import poolers
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.settings.poolers import Pooler
 from pgctl.postgresql.failures import Failures
 from pgctl.primitives.errors import ServerError
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.agent.workers.prewarm import warm_candidates
-from pgctl.model.hot_pages import Region
-from pgctl.model.settings import Settings
+from pgctl.model.server.hot_pages import Region
+from pgctl.model.settings.settings_table import Settings
 from pgctl.postgresql.operations import prewarm
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.net import Response

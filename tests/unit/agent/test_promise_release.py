@@ -4,8 +4,8 @@ import pytest
 
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.model import failsafe
-from pgctl.model.failsafe import Offer, Ping, Promise
+from pgctl.model.stored import failsafe
+from pgctl.model.stored.failsafe import Offer, Ping, Promise
 from tests.unit.agent.fakes import FakePromiseFile
 
 NOW = 1000.0

@@ -5,7 +5,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 

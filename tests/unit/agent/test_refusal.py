@@ -11,8 +11,8 @@ from pgctl.agent import program, refusal
 from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model import events
-from pgctl.model.member import Member
+from pgctl.model.event_history import events
+from pgctl.model.members.member import Member
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 from tests.unit.agent import site

@@ -7,7 +7,7 @@ import pytest
 from pgctl.agent import reload
 from pgctl.agent.wiring import Agent
 from pgctl.config.sections import AgentSection, Configuration, CtlSection, PostgresSection, RestSection, StoreSection
-from pgctl.model.member import Tags
+from pgctl.model.members.member import Tags
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 

@@ -6,9 +6,9 @@ import pytest
 
 from pgctl.agent.commands import restart_turns
 from pgctl.agent.commands.scheduled_restart import Dropped
-from pgctl.model import restarts
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.member import Member, PendingParameter, Stage, State
+from pgctl.model.members.member import Member, PendingParameter, Stage, State
+from pgctl.model.overview import restarts
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from tests.unit.agent.command_client import planned, view
 
 WAITING, CLAIMED, RESTARTING, FAILED = Stage

@@ -12,8 +12,8 @@ from pgctl.ha import update_memory
 from pgctl.ha.failover import serving
 from pgctl.ha.reporting import downtime, member_key
 from pgctl.ha.types.view import View
-from pgctl.model.server import DiskSpace, Phase, ServerState
-from pgctl.model.serving import Cause, FailedProbe, Holder, ProbeResult, Wraparound
+from pgctl.model.server.server_state import DiskSpace, Phase, ServerState
+from pgctl.model.server.serving import Cause, FailedProbe, Holder, ProbeResult, Wraparound
 from pgctl.rest import schema
 from pgctl.verdict import serving as checks
 from pgctl.verdict.finding import Finding, Severity

@@ -13,10 +13,10 @@ from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore

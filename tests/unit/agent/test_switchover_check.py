@@ -2,8 +2,8 @@
 
 from pgctl.agent.commands import switchover_check
 from pgctl.cli.operations import members, switchover_course
-from pgctl.model import failover_checks
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.failover import failover_checks
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.net import Response
 from pgctl.rest import client
 from pgctl.rest.client import ApiCall, CallResult

@@ -9,7 +9,7 @@ import pgctl
 from pgctl.agent.api import status
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.cli.views import explain
-from pgctl.model.error_messages import OPTIONAL_TASKS
+from pgctl.model.server.error_messages import OPTIONAL_TASKS
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import Postponed, ServerError
 from pgctl.primitives.units import Backoff, show_duration

@@ -18,10 +18,10 @@ from pgctl.ha.types.effects import (
     WriteConf,
 )
 from pgctl.ha.types.jobs import StartStandby, Stop
-from pgctl.model.server import Phase
-from pgctl.model.server_config import ServerConfig, Upstream
-from pgctl.model.settings import Settings
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.driver_requests import requests, sample

@@ -8,7 +8,7 @@ from pgctl.agent.fencing import watchdog as watchdogs
 from pgctl.agent.fencing.watchdog import Watchdog, wanted
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
 from pgctl.config.sections import WatchdogSection
-from pgctl.model.settings import NEW_CLUSTER
+from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakeClock, FakeWatchdog, FakeWatchdogDevice, fake_watchdog
 

@@ -5,9 +5,9 @@ import pytest
 from pgctl.backup import contents, origin, ownership, plain_restore
 from pgctl.backup.histories import Undecided
 from pgctl.backup.ownership import Record
-from pgctl.model import timeline as timelines
-from pgctl.model.backup import RepositoryState
-from pgctl.model.cluster import Cluster
+from pgctl.model.features.backups import RepositoryState
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import timelines
 from pgctl.primitives.errors import PgctlError
 from tests.unit.backup.repositories import FAILOVER, RECOVERY, WAL, asking, at
 

@@ -7,12 +7,12 @@ import pytest
 from pgctl.backup import contents, schedule
 from pgctl.backup.contents import Archive, Stored
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, RepositoryState, Run
-from pgctl.model.cluster import Cluster, Leader
-from pgctl.model.member import Member
-from pgctl.model.settings import Settings
-from pgctl.model.timeline import TimelineHistory
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, BackupState, RepositoryState, Run
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.member import Member
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster, Leader
+from pgctl.model.wal.timelines import TimelineHistory
 from tests.unit.backup.fake_archive import FakeArchive
 
 HOUR, DAY = 3600, 86400

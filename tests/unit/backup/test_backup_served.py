@@ -7,10 +7,10 @@ import pytest
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal, Serving
-from pgctl.model.cluster import Cluster
-from pgctl.model.events import Event, Journal
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 PROMOTED = "no recovery target specified"
 # A switchover at 100. At 200 a recovery to a time on timeline 1, on timeline 3 and promoted to 4. A switchover at 300.

@@ -10,7 +10,7 @@ from pgctl.backup.cli import former_service
 from pgctl.backup.former import Target
 from pgctl.backup.service import Service
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import configuration, defaults
 from pgctl.setup.proxy import access

@@ -13,7 +13,7 @@ from pgctl.backup.contents import Archive
 from pgctl.backup.service import Service
 from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.config.layout import Layout
-from pgctl.model.values.pair import Address
+from pgctl.model.settings.pair_setting import Address
 from pgctl.primitives.clock import SystemClock
 from pgctl.setup import ca, host
 from tests.unit.backup.fake_archive import FakeArchive, segment

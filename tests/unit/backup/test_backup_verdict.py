@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.backup import repository
-from pgctl.model.backup import BackupState, RepositoryState, Run
-from pgctl.model.settings import Settings
+from pgctl.model.features.backups import BackupState, RepositoryState, Run
+from pgctl.model.settings.settings_table import Settings
 from pgctl.verdict import judge
 from tests.unit.verdict.readings import healthy, read
 

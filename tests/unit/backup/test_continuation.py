@@ -5,7 +5,7 @@ import pytest
 from pgctl.backup import continuation
 from pgctl.backup.continuity import Wal
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 END = 0x5000100
 

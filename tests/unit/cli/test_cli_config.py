@@ -8,7 +8,7 @@ import yaml
 
 from pgctl.cli.commands.control import edit_config
 from pgctl.cli.context import CommandContext
-from pgctl.model.member import RejectedParameter
+from pgctl.model.members.member import RejectedParameter
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.doctor import checks, read
-from pgctl.model.documents import member_report
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.documents import report_document
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
@@ -220,7 +220,7 @@ def test_disks_archive_and_rewind(prod: FakeCluster) -> None:
 def test_clocks_apart() -> None:
     dates = {"a": "Tue, 01 Jan 2030 00:00:02 GMT", "b": "Tue, 01 Jan 2030 00:01:00 GMT", "c": "", "d": "soon"}
     told = tuple(
-        PeerStatus(name, True, date=date, report=member_report.read({"role": "replica"})) for name, date in dates.items()
+        PeerStatus(name, True, date=date, report=report_document.read({"role": "replica"})) for name, date in dates.items()
     )
     (row,) = checks.findings(Reading("prod", NOW, answers=told))
     assert (row.check, row.member, row.problem) == ("clock", "b", "the clock of b is 58 s ahead")

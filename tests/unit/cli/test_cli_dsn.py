@@ -10,10 +10,10 @@ from psycopg2.extensions import parse_dsn
 from pgctl.cli import connection_strings
 from pgctl.cli.connection_strings import Destination
 from pgctl.dcs.store import Store
-from pgctl.model import settings
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.members.member import Member
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.stored.cluster import Cluster
 from pgctl.setup.cli import proxy_faults as doctor
 from pgctl.setup.proxy import access
 
@@ -204,7 +204,7 @@ def test_doctor_names_a_pooler_that_pg_hba_has_lost():
     config = access.with_proxy({"postgresql": {"pg_hba": ["host all all samenet md5"]}}, Proxy(), proxy)
 
     def problems(names, config):
-        cluster = Cluster("prod", members=tuple(map(Member, names)), settings=settings.read(config)[0], config=config)
+        cluster = Cluster("prod", members=tuple(map(Member, names)), settings=settings_table.read(config)[0], config=config)
         return [fact.problem for fact in doctor.of_settings(proxy, cluster)]
 
     assert problems("ab", config) == []

@@ -14,7 +14,7 @@ from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.cli.operations import outcome
 from pgctl.cli.program import cli
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
 from pgctl.rest.client import MemberClient
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, interrupt
 

@@ -3,9 +3,9 @@
 import pytest
 
 from pgctl.cli.context import local_user
-from pgctl.model import events, leader_change
-from pgctl.model.events import Event, Journal, LostWal, Refused
-from pgctl.model.history import SKIPPED_REASON
+from pgctl.model.event_history import events, leader_change
+from pgctl.model.event_history.events import Event, Journal, LostWal, Refused
+from pgctl.model.wal.history import SKIPPED_REASON
 
 KEPT = "nothing (all acknowledged commits kept)"
 GUESS = "a stopped reporting (its host was probably lost)"

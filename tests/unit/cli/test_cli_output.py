@@ -10,7 +10,7 @@ from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Narrow, Table
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views.cluster import MemberRow
-from pgctl.model.member import Member, MemberName, Tags
+from pgctl.model.members.member import Member, MemberName, Tags
 from tests.unit.cli.fake_cluster import FakeCluster
 
 NASTY = "\x1b]0;owned\x07\x9b31m\u202e"

@@ -12,12 +12,12 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views.cluster import MemberRow
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.events import Event, Journal
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.overview import pictures
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.units import Wall
 from pgctl.rest import schema

@@ -7,7 +7,7 @@ import pytest
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import outcome
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET
 from tests.unit.cli.recorded import silent

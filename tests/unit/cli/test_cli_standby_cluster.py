@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.reports.api_answers import ApiAnswer
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, Reply
 
 REMOTE = {"host": "db1.example", "port": 5433}

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from pgctl.model.values.proxy import READ_CHECK
+from pgctl.model.settings.proxy_setting import READ_CHECK
 from tests.unit.cli.agent_replies import DONE, hand_over
 from tests.unit.upgrade.cli.installations import installed
 

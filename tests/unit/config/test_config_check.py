@@ -13,9 +13,8 @@ import yaml
 
 from pgctl.config import check, local, sample, table
 from pgctl.config.machine import ThisMachine
-from pgctl.model import settings
-from pgctl.model.values import postgresql_section
-from pgctl.model.values.setting_types import Kind
+from pgctl.model.settings import postgresql_section, settings_table
+from pgctl.model.settings.setting_types import Kind
 
 SAMPLE = sample.sample(new_password=lambda: "secret").replace(sample.STORE_ADDRESS, "10.0.0.10:2379")
 GOOD: dict[str, Any] = yaml.safe_load(SAMPLE)
@@ -88,10 +87,10 @@ def test_the_sample_has_every_key_that_is_not_out_of_place_there() -> None:
 
 def test_the_sample_has_the_defaults_of_the_settings() -> None:
     structured = (Kind.PROXY, Kind.PAIR, Kind.SITES, Kind.NAMES, Kind.STANDBY, Kind.SLOTS, Kind.MATCHERS, Kind.MAPPING)
-    for row in (row for row in settings.TABLE if row.kind not in structured):
-        default = row.default.value if isinstance(row.default, settings.SyncMode) else row.default
-        value = json.dumps(settings.NEW_CLUSTER.get(row.name, default)).strip('"')
-        mark = "" if row.name in settings.NEW_CLUSTER else "# "
+    for row in (row for row in settings_table.TABLE if row.kind not in structured):
+        default = row.default.value if isinstance(row.default, settings_table.SyncMode) else row.default
+        value = json.dumps(settings_table.NEW_CLUSTER.get(row.name, default)).strip('"')
+        mark = "" if row.name in settings_table.NEW_CLUSTER else "# "
         assert f"\n    {mark}{row.name}: {value}  # {row.meaning}\n" in SAMPLE
 
 

@@ -7,14 +7,14 @@ import pytest
 
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import ABSENT, Applied, Rejected
-from pgctl.model.cluster import Leader, Revision, Status
-from pgctl.model.events import Event, Journal, Reported
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.identity import ClusterId
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role, State
-from pgctl.model.sync import SyncState
+from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.members.member import Member, MemberName, Role, State
+from pgctl.model.stored.cluster import Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Seconds

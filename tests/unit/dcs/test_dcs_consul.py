@@ -15,7 +15,7 @@ from pgctl.dcs.consul import messages
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul import service as consul_service
 from pgctl.dcs.consul.messages import TtlBounds
-from pgctl.model.member import Member, MemberName
+from pgctl.model.members.member import Member, MemberName
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Http, Response
 from pgctl.primitives.units import Instant, Seconds

@@ -7,7 +7,7 @@ import pytest
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.consul.lease import NODE, ConsulLease
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from tests.unit.dcs.manual_clock import ManualClock

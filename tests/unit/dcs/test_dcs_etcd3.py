@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.etcd3 import messages
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import NoReply, NotSent
 
 ERRORS = {RequestOutcome.NOT_DONE: NotSent, RequestOutcome.UNKNOWN: NoReply}

@@ -7,9 +7,9 @@ from pgctl.dcs.etcd_health import ListedMember, OwnView
 from pgctl.dcs.store import Snapshot
 from pgctl.dcs.zookeeper import health as zookeeper_health
 from pgctl.dcs.zookeeper.health import Answer, Voter
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.members.member import Member
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.stored.cluster import Cluster
 
 MEMBERS = [ListedMember(name, name, (f"http://{name}:2379",), ()) for name in "ab"]
 

@@ -16,9 +16,9 @@ from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata, ObjectRef
 from pgctl.dcs.kubernetes.objects import WriteStamps
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.kubernetes.options import LabelNames
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.sync import SyncState
+from pgctl.model.documents import cluster_documents
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant, Seconds, Wall
 

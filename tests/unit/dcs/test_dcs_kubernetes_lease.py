@@ -6,7 +6,7 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.client import KubernetesRefusal
 from pgctl.dcs.kubernetes.store import KubernetesStore
 from pgctl.dcs.store import ABSENT, COMPARISON_FAILED, Applied, Rejected
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.primitives.units import Seconds
 from tests.unit.dcs.manual_clock import ManualClock

@@ -25,7 +25,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.sqlite import file as sqlite_file
 from pgctl.dcs.sqlite.store import SqliteStore
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import Seconds

@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.dcs.store import Item, ReadingComparison, Snapshot
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 
 LAST = Snapshot({"leader": Item("a", Revision(3)), "sync": Item("", Revision(4))}, Revision(5))
 

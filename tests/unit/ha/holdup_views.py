@@ -7,8 +7,8 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha import update_memory
 from pgctl.ha.types.view import View
-from pgctl.model.failsafe import Promise
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.failsafe import Promise
 from pgctl.rest import schema
 from tests.scenarios import reader
 

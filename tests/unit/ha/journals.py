@@ -10,14 +10,14 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.events import Event, Journal, Reported
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, Postmaster, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal.history import History
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 
 AT = Wall(1_700_000_000.0)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Revision
+from pgctl.model.stored.cluster import Revision
 from tests.scenarios import reader
 
 SEEN = """

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.reporting import member_key
-from pgctl.model.server import LastBackup
+from pgctl.model.server.server_state import LastBackup
 from tests.scenarios import reader
 
 DAY = 86400

@@ -3,8 +3,8 @@
 import pytest
 
 from pgctl.ha.failover import awaited
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import UNKNOWN_END, WalEnd
+from pgctl.model.server.server_state import UNKNOWN_END, WalEnd
+from pgctl.model.wal.lsns import Lsn
 from tests.scenarios import reader
 
 END = WalEnd(1, Lsn(0x5000060))

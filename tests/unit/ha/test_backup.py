@@ -8,9 +8,9 @@ from pgctl.ha import decide
 from pgctl.ha.facts import backup
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, RestoredBackup, ServerState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase, RestoredBackup, ServerState
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.units import Instant, Wall
 from tests.scenarios import reader, timeline_words
 

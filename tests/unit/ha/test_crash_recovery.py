@@ -12,10 +12,10 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.member import MemberName
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.members.member import MemberName
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.units import Instant, Wall
 
 ME = MemberName("a")

@@ -6,8 +6,8 @@ from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import WriteConf
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, ServerState
 from tests.unit.agent import snapshots
 
 

@@ -10,7 +10,7 @@ from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import APPLIED, AskMembers, ReadClock, ReadCluster, ReadLeaseDeadline, ReadServer, Unreadable
 from pgctl.ha.types.view import Lease, View
-from pgctl.model.settings import Settings
+from pgctl.model.settings.settings_table import Settings
 from tests.unit.ha.sync_views import READ, seen
 
 NEARLY_OUT = """

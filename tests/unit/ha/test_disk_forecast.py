@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.types.view import View
-from pgctl.model.server import DiskSpace
+from pgctl.model.server.server_state import DiskSpace
 from tests.unit.agent import snapshots
 
 MB = 1024**2

@@ -9,12 +9,12 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
-from pgctl.model import events, leader_change
-from pgctl.model.cluster import Leader, Revision
-from pgctl.model.events import Event, Journal, Refused, Reported
-from pgctl.model.member import Member
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.serving import Cause, FailedProbe, ProbeResult
+from pgctl.model.event_history import events, leader_change
+from pgctl.model.event_history.events import Event, Journal, Refused, Reported
+from pgctl.model.members.member import Member
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.server.serving import Cause, FailedProbe, ProbeResult
+from pgctl.model.stored.cluster import Leader, Revision
 from tests.unit.ha.journals import AT, commit, view, written
 
 

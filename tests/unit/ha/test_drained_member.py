@@ -10,11 +10,11 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import wanted
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Status
-from pgctl.model.documents.member import write_member
-from pgctl.model.drains import Drain
-from pgctl.model.member import Member, Tags
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.documents.member_document import write_member
+from pgctl.model.members.member import Member, Tags
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Cluster, Leader, Status
+from pgctl.model.stored.drains import Drain
 
 CLUSTER = Cluster("prod", Leader("a", 1), (Member("a"), Member("b")), drains={"b": Drain(until=9000, complete=True)})
 

@@ -17,17 +17,18 @@ from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrima
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, RestartRequest
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events, settings_events
-from pgctl.model.cluster import Cluster, Revision, Status
-from pgctl.model.events import Event, Journal, LostWal, Refused, Reported
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, ServerState, WalSender
-from pgctl.model.server_config import ServerConfig
-from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event, Journal, LostWal, Refused, Reported
+from pgctl.model.features.upgrade import Step, UpgradePlan
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, ServerState, WalSender
+from pgctl.model.stored import settings_events
+from pgctl.model.stored.cluster import Cluster, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from tests.unit.ha.journals import AT, LED, after, begun, did, news, view, written
 

@@ -10,12 +10,12 @@ from pgctl.ha.failover import candidates
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Lease, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 
 

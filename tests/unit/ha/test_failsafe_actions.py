@@ -7,10 +7,10 @@ from pgctl.ha.failover import failsafe
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, SetSlots
 from pgctl.ha.types.view import Lease, View
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.lsn import Lsn
-from pgctl.model.server_config import SlotPlan
-from pgctl.model.settings import Settings
+from pgctl.model.server.server_config import SlotPlan
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from tests.scenarios import reader
 

@@ -9,16 +9,16 @@ from pgctl.ha.failover import giving_way
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Lease, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader
-from pgctl.model.documents import member as member_documents
-from pgctl.model.events import Event, Journal
-from pgctl.model.member import BackendCrashes, Member, Tags
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import Subscription
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import ControlData, Phase, Postmaster, ServerState, Slot, WalEnd
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.documents import member_document
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.members.member import BackendCrashes, Member, Tags
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.observations import Subscription
+from pgctl.model.server.server_state import ControlData, Phase, Postmaster, ServerState, Slot, WalEnd
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader
+from pgctl.model.stored.sync import SyncState
 
 END = 0x9000000
 BEGIN = 1000.0
@@ -140,7 +140,7 @@ def test_a_killed_postmaster_is_not_the_work_of_a_query():
 def test_a_count_outlives_its_agent_and_ends_with_the_series():
     agent = Agent()
     agent.crash()
-    own_key = member_documents.read_member("a", member_documents.write_member(member_key.member(agent.sees(RECOVERING))))
+    own_key = member_document.read_member("a", member_document.write_member(member_key.member(agent.sees(RECOVERING))))
     agent.memory = Memory()
     agent.cluster = agent.cluster._replace(members=(own_key, key("c", backend_crashes=BackendCrashes(5, BEGIN + 400))))
     assert member_key.member(agent.sees(SERVING, 500)).backend_crashes.times == 1

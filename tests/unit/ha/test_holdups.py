@@ -10,12 +10,12 @@ from pgctl.ha.actions import reconcile
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
 from pgctl.ha.sync import slow
-from pgctl.model import picture as pictures
-from pgctl.model.documents import member as member_document
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import KeptNames
+from pgctl.model.documents import member_document
+from pgctl.model.overview import pictures
+from pgctl.model.server.server_state import KeptNames
+from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import dcs_copies
 from pgctl.verdict import availability
 from tests.unit.ha.holdup_views import answer, seen

@@ -8,7 +8,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.view import JobState
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from tests.scenarios import reader
 
 

@@ -11,17 +11,17 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
-from pgctl.model import settings
-from pgctl.model.cluster import Leader, Revision, Status
-from pgctl.model.events import Journal
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member
-from pgctl.model.server import Phase, ReplacedData, ServerState, WalEnd
-from pgctl.model.sync import SyncState
-from pgctl.model.values.setting_types import SyncMode
+from pgctl.model.event_history.events import Journal
+from pgctl.model.members.member import Member
+from pgctl.model.server.server_state import Phase, ReplacedData, ServerState, WalEnd
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.setting_types import SyncMode
+from pgctl.model.stored.cluster import Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
 from tests.unit.ha.journals import commit, view
 
-SETTINGS = settings.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
+SETTINGS = settings_table.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
 
 
 def failover(

@@ -10,14 +10,14 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Bootstrap, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.documents import tags
-from pgctl.model.documents.member import write_member
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import MemberName, RejectedParameter, Role, State
-from pgctl.model.server import ControlData, Phase, RestoredBackup, ServerState
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.documents.member_document import write_member
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import MemberName, RejectedParameter, Role, State
+from pgctl.model.server.server_state import ControlData, Phase, RestoredBackup, ServerState
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 
 HOST = MemberConfig(MemberName("a"), "", "", "")

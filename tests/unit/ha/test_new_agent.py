@@ -6,8 +6,8 @@ import pytest
 
 from pgctl.ha import early_loss
 from pgctl.ha.failover import failsafe
-from pgctl.model import failover_outcome
-from pgctl.model.member_report import MemberReport
+from pgctl.model.failover import failover_outcome
+from pgctl.model.reports.member_report import MemberReport
 from pgctl.rest import schema
 from tests.scenarios import reader
 

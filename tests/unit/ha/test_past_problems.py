@@ -7,7 +7,7 @@ import pytest
 from pgctl.ha.reporting import member_key
 from pgctl.ha.retries import Retries
 from pgctl.ha.sync import slow
-from pgctl.model.server import WalSender
+from pgctl.model.server.server_state import WalSender
 from tests.unit.agent import site, snapshots
 
 

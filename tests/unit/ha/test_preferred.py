@@ -10,12 +10,12 @@ from pgctl.ha.failover import preferred
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.types.view import View
 from pgctl.model.documents import tags
-from pgctl.model.events import Event, Journal
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, State
-from pgctl.model.server import WalSender
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.members.member import Member, MemberName, State
+from pgctl.model.server.server_state import WalSender
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 

@@ -4,9 +4,9 @@ from pgctl.ha.actions import data
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.units import Instant, Wall
 
 

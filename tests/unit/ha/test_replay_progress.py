@@ -11,7 +11,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.replication import replay_progress
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.view import View
-from pgctl.model.documents import member as member_document
+from pgctl.model.documents import member_document
 from tests.unit.ha.holdup_views import answer, seen
 
 STANDBY = "host b; member a primary; leader a; server standby lsn 0/60 replayed 0/50 streaming"

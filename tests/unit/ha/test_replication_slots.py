@@ -13,14 +13,14 @@ from pgctl.ha.slots.wanted import Retained
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync.planner import PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Status
 from pgctl.model.documents import tags
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import UNANSWERED, Phase, Slot
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import PLACEHOLDER
-from pgctl.model.values.pair import Pair
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import UNANSWERED, Phase, Slot
+from pgctl.model.settings.pair_setting import Pair
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.sync import PLACEHOLDER
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 

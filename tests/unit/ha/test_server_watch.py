@@ -9,7 +9,7 @@ from pgctl.ha.actions import reconcile
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import WriteStatus
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Status
+from pgctl.model.stored.cluster import Status
 from tests.scenarios import reader
 
 CALM = """

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.sync import evidence
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal.lsns import Lsn
 from tests.scenarios import reader
 
 SEEN = """

@@ -11,9 +11,9 @@ from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, ReadCluster, ReadServer, StartJob, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
-from pgctl.model.cluster import Revision
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Revision
 from tests.scenarios import reader
 from tests.unit.ha.sync_views import READ, SEEN, seen
 

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.ha.sync import candidates
 from pgctl.ha.sync.planner import PublishedVoters
-from pgctl.model.settings import CrossSite
+from pgctl.model.settings.settings_table import CrossSite
 from tests.scenarios import reader
 
 END = "lsn 0/5000060"

@@ -9,14 +9,14 @@ from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.types.effects import ClaimTimeline, StartJob, WriteHistory
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.backup import BackupState, RepositoryState
-from pgctl.model.cluster import Cluster, Revision
-from pgctl.model.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.features.backups import BackupState, RepositoryState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Cluster, Revision
+from pgctl.model.wal.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 from tests.properties.views import views
 

@@ -11,7 +11,7 @@ from pgctl.ha.replication import upstream
 from pgctl.ha.types.effects import PublishMember, StartJob
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.view import JobState
-from pgctl.model.timeline import Parting
+from pgctl.model.wal.timelines import Parting
 from pgctl.primitives.errors import Failure
 from tests.scenarios import reader
 

@@ -7,12 +7,12 @@ import pytest
 from pgctl.ha import readings, vacancy
 from pgctl.ha.update_memory import update
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Role
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
-from pgctl.model.settings import Settings
+from pgctl.model.members.member import Member, MemberName, Role
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from tests.unit.ha.journals import view
 

@@ -2,9 +2,9 @@
 
 from datetime import UTC, datetime, timedelta
 
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Tags
+from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.lsns import Lsn
 
 NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
 LATER = NOW + timedelta(hours=1)

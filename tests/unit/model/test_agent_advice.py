@@ -4,19 +4,21 @@ import re
 
 import pytest
 
-from pgctl.model import agent_advice, events, settings
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member as documents
-from pgctl.model.events import Journal, Reported
-from pgctl.model.member import Member
-from pgctl.model.member_report import MemberReport
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.documents import member_document
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Journal, Reported
+from pgctl.model.members.member import Member
+from pgctl.model.overview import agent_advice
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.schema import COMPATIBLE_VERSION
 
 
 @pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
 def test_only_pods_get_kubectl(advice):
-    on_hosts = Cluster("prod", settings=settings.Settings())
+    on_hosts = Cluster("prod", settings=settings_table.Settings())
     in_pod = advice(on_hosts._replace(pod_namespace="db"), "prod-1")
     assert "`kubectl -n db " in in_pod and "prod-1" in in_pod and "host" not in in_pod
     assert "kubectl" not in advice(on_hosts, "db1")
@@ -65,6 +67,6 @@ def moved(name, unit):
 )
 def test_it_names_the_unit_that_runs_the_member(advice, scope, members, last_leaders, unit):
     journal = events.read(events.write(Journal(reported=Reported("b", unit=last_leaders))))
-    members = tuple(documents.read_member(each.name, documents.write_member(each)) for each in members)
+    members = tuple(member_document.read_member(each.name, member_document.write_member(each)) for each in members)
     text = advice(Cluster(scope, members=members, journal=journal, revisions={"initialize": 1, "events": 2}), "a")
     assert set(re.findall(r"(?:start|-u) ([^ `]+)", text)) == {unit}

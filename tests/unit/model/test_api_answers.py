@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.model import api_answers
-from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.reports import api_answers
+from pgctl.model.reports.api_answers import ApiAnswer
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,10 @@
 
 import pytest
 
-from pgctl.model import backup, membership
-from pgctl.model.backup import BackupState, RepositoryState, Run
-from pgctl.model.cluster import Cluster
+from pgctl.model.features import backups
+from pgctl.model.features.backups import BackupState, RepositoryState, Run
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
 
@@ -18,14 +19,14 @@ def test_it_is_read_as_it_was_written():
         last_test=Run("restore test", "b", 1, 4, "F", 9, number=3),
     )
     both = BackupState(state, RepositoryState("/far", running=Run("full", "a", 2)))
-    assert backup.read(json_values.dump(backup.to_mapping(both))) == both
-    assert backup.to_mapping(BackupState(state)) == backup.to_mapping(state), "the first one stands where it always did"
-    assert backup.to_mapping(BackupState()) == {}
+    assert backups.read(json_values.dump(backups.to_mapping(both))) == both
+    assert backups.to_mapping(BackupState(state)) == backups.to_mapping(state), "the first one stands where it always did"
+    assert backups.to_mapping(BackupState()) == {}
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"running": 3, "checked_at": "soon", "gaps": {}, "last_test": {}}'])
 def test_a_broken_one_is_empty(text):
-    assert backup.read(text) == BackupState()
+    assert backups.read(text) == BackupState()
 
 
 def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_not():
@@ -51,4 +52,4 @@ def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_n
     ],
 )
 def test_which_pgbackrest_knows_a_major_version(installed, major, needed):
-    assert backup.pgbackrest_needed(installed, major) == needed
+    assert backups.pgbackrest_needed(installed, major) == needed

@@ -3,8 +3,8 @@
 import pytest
 
 from pgctl.agent.rulebook import RULES
-from pgctl.model import event_text, events, leader_change
-from pgctl.model.events import AFTER_LEASE, AT_AGENT_EXIT, Event, Journal, LostWal, Refused
+from pgctl.model.event_history import event_text, events, leader_change
+from pgctl.model.event_history.events import AFTER_LEASE, AT_AGENT_EXIT, Event, Journal, LostWal, Refused
 
 AT = "2030-01-02T00:00:20+00:00"
 EARLIER = "2030-01-02T00:00:10+00:00"

@@ -2,13 +2,13 @@
 
 import pytest
 
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster, Leader, Status
-from pgctl.model.drains import Drain
-from pgctl.model.expectations import Expected
-from pgctl.model.member import Member, Tags
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import WalPositions
+from pgctl.model.members.member import Member, Tags
+from pgctl.model.overview import pictures
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.server.observations import WalPositions
+from pgctl.model.stored.cluster import Cluster, Leader, Status
+from pgctl.model.stored.drains import Drain
 from pgctl.rest import schema
 from pgctl.verdict import availability
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.documents import member_report
+from pgctl.model.documents import report_document
 from pgctl.rest import schema
 
 RELEASED = [
@@ -21,7 +21,7 @@ STANDBY = {"state": "running", "role": "replica", "xlog": {"received_location": 
 @pytest.mark.parametrize("released", RELEASED)
 def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
     answer = schema.read_status("a", json.dumps(released["body"]))
-    assert member_report.write(answer.report) == released["body"]
+    assert report_document.write(answer.report) == released["body"]
     for field in dataclasses.fields(answer):
         if field.name in released["read"]:
             assert repr(getattr(answer, field.name)) == released["read"][field.name]
@@ -48,4 +48,4 @@ def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
     ],
 )
 def test_a_missing_field_is_empty_only_if_the_member_would_report_it(body, field, value):
-    assert getattr(member_report.read(body), field) == value
+    assert getattr(report_document.read(body), field) == value

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model import addresses
+from pgctl.model.values import addresses
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 
 def at(seconds):

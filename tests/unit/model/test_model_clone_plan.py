@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.model import clone_plan
-from pgctl.model.clone_plan import Volume
+from pgctl.model.server import clone_plan
+from pgctl.model.server.clone_plan import Volume
 
 GB = 1024**3
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import pgctl
-from pgctl.model.config_owners import Change, kind_of_patch, permitted
+from pgctl.model.settings.config_owners import Change, kind_of_patch, permitted
 from pgctl.model.values import merge
 from pgctl.primitives.errors import RequestRefused
 

@@ -4,13 +4,14 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.model import addresses, events
-from pgctl.model.cluster import Status
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.sync import SyncState
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import events
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.values import addresses
+from pgctl.model.wal.history import HistoryLine
+from pgctl.model.wal.lsns import Lsn
 
 AT = datetime(2026, 5, 1, 12, tzinfo=UTC)
 

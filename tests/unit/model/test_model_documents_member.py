@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import cluster_documents
 from pgctl.model.documents import tags as tags_documents
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter, ScheduledRestart, Tags
+from pgctl.model.members.member import Member, MemberName, PendingParameter, ScheduledRestart, Tags
+from pgctl.model.wal.lsns import Lsn
 
 PEER = {
     "conn_url": "postgres://10.0.0.1:5432/postgres", "api_url": "http://10.0.0.1:8008/patroni", "state": "running",

@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import data_assessment, election
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.data_assessment import DataState
-from pgctl.model.election import Assume, Election, Reason
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, State, Tags
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import WalSender
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.failover import data_assessment, election
+from pgctl.model.failover.data_assessment import DataState
+from pgctl.model.failover.election import Assume, Election, Reason
+from pgctl.model.members.member import Member, State, Tags
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import WalSender
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 
 END = Lsn(1000 * 2**20)
 FAR = Lsn(END - 30 * 2**20)

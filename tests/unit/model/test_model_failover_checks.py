@@ -4,15 +4,15 @@ from datetime import timedelta
 
 import pytest
 
-from pgctl.model import failover_checks
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Tags
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.failover import failover_checks
+from pgctl.model.members.member import Tags
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
 from tests.unit.model.clusters import LATER, LEADERLESS, NOW, THREE, member
 
 

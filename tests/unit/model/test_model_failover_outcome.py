@@ -4,16 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import failover_outcome, forecast
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.election import Reason
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, Tags
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import WalEnd
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.failover import failover_outcome
+from pgctl.model.failover.election import Reason
+from pgctl.model.members.member import Member, Tags
+from pgctl.model.overview import forecast
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import WalEnd
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 
 MB = 2**20
 END = Lsn(1000 * MB)

@@ -1,8 +1,8 @@
 """Forecasts of orders."""
 
-from pgctl.model import forecast
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.overview import forecast
+from pgctl.model.stored.cluster import Cluster
 
 
 def test_a_reinit_names_the_members_in_the_order_given() -> None:

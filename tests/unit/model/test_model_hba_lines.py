@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.values import postgresql_section
+from pgctl.model.settings import postgresql_section
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,8 @@
 
 import pytest
 
-from pgctl.model.values import merge, program_settings
+from pgctl.model.settings import program_settings
+from pgctl.model.values import merge
 
 
 @pytest.mark.parametrize(

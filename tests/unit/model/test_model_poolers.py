@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.model.values import poolers, postgresql_section
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.settings import poolers, postgresql_section
+from pgctl.model.settings.poolers import Pooler
 
 
 @pytest.mark.parametrize(("text", "pooler", "shown"), [

@@ -4,8 +4,8 @@ from datetime import timedelta
 
 import pytest
 
-from pgctl.model import failover_checks, request_conflicts
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.failover import failover_checks, request_conflicts
+from pgctl.model.stored.failover_request import FailoverRequest
 from tests.unit.model.clusters import LATER, LEADERLESS, NOW, THREE
 
 TO_B = FailoverRequest("a", "b")

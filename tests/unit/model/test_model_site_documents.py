@@ -3,26 +3,26 @@
 import json
 from datetime import UTC, datetime
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import cluster as documents
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.documents import cluster_documents
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.rest import documents as rest_documents
 
 
 def test_the_site_stands_beside_the_role_and_only_if_there_is_one():
-    member = documents.read_member("a", '{"state":"running","role":"replica","site":"dc1"}')
+    member = cluster_documents.read_member("a", '{"state":"running","role":"replica","site":"dc1"}')
     assert member.site == "dc1"
-    assert json.loads(documents.write_member(member)) == {"state": "running", "role": "replica", "site": "dc1"}
-    assert "site" not in documents.write_member(member._replace(site=None))
+    assert json.loads(cluster_documents.write_member(member)) == {"state": "running", "role": "replica", "site": "dc1"}
+    assert "site" not in cluster_documents.write_member(member._replace(site=None))
     listed = rest_documents.cluster(Cluster("prod", members=(member, member._replace(name="b", site=None))))["members"]
     assert [each.get("site", "absent") for each in listed] == ["dc1", "absent"]
 
 
 def test_a_request_has_a_site_only_without_a_member():
-    request = documents.read_failover_request('{"leader":"a","site":"dc2"}')
+    request = cluster_documents.read_failover_request('{"leader":"a","site":"dc2"}')
     assert request == FailoverRequest("a", site="dc2")
-    assert json.loads(documents.write_failover_request(request)) == {"leader": "a", "site": "dc2"}
-    assert documents.read_failover_request('{"leader":"a","member":"b","site":"dc2"}') == FailoverRequest("a", "b")
+    assert json.loads(cluster_documents.write_failover_request(request)) == {"leader": "a", "site": "dc2"}
+    assert cluster_documents.read_failover_request('{"leader":"a","member":"b","site":"dc2"}') == FailoverRequest("a", "b")
 
 
 def test_a_scheduled_switchover_names_its_site():
@@ -31,6 +31,6 @@ def test_a_scheduled_switchover_names_its_site():
 
 
 def test_the_status_has_the_site_of_the_leader_only_if_there_is_one():
-    status = documents.read_status('{"optime":7,"current_site":"dc1"}')
-    assert json.loads(documents.write_status(status)) == {"optime": 7, "current_site": "dc1"}
-    assert documents.write_status(documents.read_status('{"optime":7,"current_site":[]}')) == '{"optime":7}'
+    status = cluster_documents.read_status('{"optime":7,"current_site":"dc1"}')
+    assert json.loads(cluster_documents.write_status(status)) == {"optime": 7, "current_site": "dc1"}
+    assert cluster_documents.write_status(cluster_documents.read_status('{"optime":7,"current_site":[]}')) == '{"optime":7}'

@@ -2,7 +2,15 @@
 
 import pytest
 
-from pgctl.model.sync import PLACEHOLDER, SyncNames, is_shown_as, name_error, namesake, parse_sync_names, show_sync_names
+from pgctl.model.stored.sync import (
+    PLACEHOLDER,
+    SyncNames,
+    is_shown_as,
+    name_error,
+    namesake,
+    parse_sync_names,
+    show_sync_names,
+)
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 import pgctl
-from pgctl.model import sync_eligibility
-from pgctl.model.cluster import Cluster, Leader
 from pgctl.model.documents import tags
-from pgctl.model.member import Member
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import Member
+from pgctl.model.stored.cluster import Cluster, Leader
 
 STREAMS = Member("b", state="running", replication_state="streaming")
 CLUSTER = Cluster("prod", Leader("a", 1), (Member("a"), STREAMS, Member("down", state="stopped")))

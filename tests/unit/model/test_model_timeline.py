@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgctl.model import timeline as timelines
-from pgctl.model.history import History, HistoryLine
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal import timelines
+from pgctl.model.wal.history import History, HistoryLine
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 OURS = TimelineHistory(3, (Switch(1, Lsn(100)), Switch(2, Lsn(200))))
 

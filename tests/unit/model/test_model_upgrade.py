@@ -2,9 +2,9 @@
 
 import pytest
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents.cluster import read_upgrade, write_upgrade
-from pgctl.model.upgrade import SLOTS, Step, UpgradePlan
+from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
+from pgctl.model.features.upgrade import SLOTS, Step, UpgradePlan
+from pgctl.model.stored.cluster import Cluster
 
 OLD, NEW = "7000000000000000001", "7000000000000000002"
 

@@ -2,11 +2,12 @@
 
 import pytest
 
-from pgctl.model import config_owners, events, restarts, settings
-from pgctl.model.cluster import Cluster
-from pgctl.model.config_owners import Change
-from pgctl.model.member import RejectedParameter
-from pgctl.model.values import secret_settings
+from pgctl.model.event_history import events
+from pgctl.model.members.member import RejectedParameter
+from pgctl.model.overview import restarts
+from pgctl.model.settings import config_owners, secret_settings, settings_table
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.primitives.errors import RequestRefused
 
@@ -43,7 +44,7 @@ def hba(*lines):
 )
 def test_a_secret_is_hidden_and_survives_being_written_back(stored):
     shown = secret_settings.for_access_files(stored)
-    assert "4711" not in str(shown) and settings.errors(shown) == settings.errors(stored)
+    assert "4711" not in str(shown) and settings_table.errors(shown) == settings_table.errors(stored)
     for change in Change.EDIT, Change.REPLACEMENT, Change.UNPAIRING:
         assert config_owners.permitted(stored, {**shown, "ttl": 40}, change) == {**stored, "ttl": 40}
         with pytest.raises(RequestRefused, match="placeholder"):
@@ -82,7 +83,7 @@ def test_a_placeholder_that_is_stored_already_keeps_no_other_change_out():
 def test_no_message_about_a_setting_has_its_secret(name, value):
     rejected = RejectedParameter(name, value, f"»{value}« ist falsch", value)
     failure = LastRun({}, {name: value}, {name: value}, f"»{value}« ist falsch").failure({name: value})
-    remedy = restarts.remedy(Cluster("prod", settings=settings.read(parameter(name, value))[0]), failure)
+    remedy = restarts.remedy(Cluster("prod", settings=settings_table.read(parameter(name, value))[0]), failure)
     assert "4711" not in f"{rejected} {rejected.consequence} {failure!r}" and f"{name}=FORMER_VALUE" in remedy
 
 

@@ -1,7 +1,7 @@
 """A healthy pair of clusters, and the report of each."""
 
-from pgctl.model.partner import Lag, Report
-from pgctl.model.values.pair import Address, Pair
+from pgctl.model.reports.partner import Lag, Report
+from pgctl.model.settings.pair_setting import Address, Pair
 
 PAIR = Pair("id", "prod-dr", first=True, members={"dr1": Address()})
 OWN = Report("id", "prod", "a", members={"a": Address()}, accepts_writes=True, cleared_ago=0.0, lag=Lag())

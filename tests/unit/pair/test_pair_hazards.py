@@ -4,17 +4,19 @@ import json
 
 import pytest
 
-from pgctl.model import hazards, partner, settings
-from pgctl.model.documents import member_report
-from pgctl.model.hazards import Hazard
-from pgctl.model.member_report import MemberReport
-from pgctl.model.observations import (
+from pgctl.model.documents import report_document
+from pgctl.model.failover import hazards
+from pgctl.model.failover.hazards import Hazard
+from pgctl.model.reports import partner
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.partner import Link
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import (
     ProxyProbe,
 )
-from pgctl.model.partner import Link
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.trials import FailedTrial, Trial
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings import settings_table
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.pair import readiness
 from tests.unit.pair.reports import OWN, PAIR, PARTNER
 from tests.unit.verdict import readings
@@ -24,7 +26,7 @@ LIBRARY = FailedTrial(Trial.LIBRARY, "$libdir/pg_trgm", "there is no file")
 
 def having(report, *failures, **findings):
     """Returns the report with these findings, as the other site reads it."""
-    report = report._replace(findings=member_report.write_own(MemberReport(failed_trials=failures, **findings)))
+    report = report._replace(findings=report_document.write_own(MemberReport(failed_trials=failures, **findings)))
     return partner.read_report(json.loads(json.dumps(partner.write_report(report))))
 
 
@@ -56,7 +58,7 @@ def test_what_the_primary_lacks_too_is_no_hazard():
 
 def test_new_trials_replace_a_report_and_silence_does_not():
     link = Link(having(OWN), having(PARTNER, LIBRARY))
-    fixed = PeerStatus("dr1", True, report=member_report.read({"pgctl": {"failed_trials": []}}))
+    fixed = PeerStatus("dr1", True, report=report_document.read({"pgctl": {"failed_trials": []}}))
     assert readiness.hazard(PAIR, readiness.with_trials(link, [fixed])) is None
     assert readiness.hazard(PAIR, readiness.with_trials(link, [PeerStatus("dr1", False)])) is not None
 
@@ -70,6 +72,6 @@ def test_logical_slots_and_unlogged_rows_are_losses():
 @pytest.mark.parametrize(("strict", "expected"), [(True, Hazard.NO_SYNCHRONOUS_STANDBY), (False, None)])
 def test_strict_mode_needs_a_standby_at_the_promoted_site(strict, expected):
     document = {"standby_cluster": {"host": "old"}, "synchronous_mode": True, "synchronous_mode_strict": strict}
-    cluster = readings.healthy(settings=settings.read(document)[0])
+    cluster = readings.healthy(settings=settings_table.read(document)[0])
     assert hazards.of_standby_cluster(cluster) is None
     assert hazards.of_standby_cluster(cluster._replace(members=(cluster.leader_member,))) == expected

@@ -2,11 +2,11 @@
 
 import pytest
 
-from pgctl.model.backup import BackupState
-from pgctl.model.partner import Lag, Report
-from pgctl.model.values import pair as pair_setting
-from pgctl.model.values.pair import Address, Pair, Step, Term
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.features.backups import BackupState
+from pgctl.model.reports.partner import Lag, Report
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address, Pair, Step, Term
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.pair import networks
 from pgctl.pair.rules import following, lag, reports
 from pgctl.pair.rules.lag import Sample

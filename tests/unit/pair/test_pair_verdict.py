@@ -5,12 +5,12 @@ from datetime import timedelta
 
 import pytest
 
-from pgctl.model import partner
-from pgctl.model.backup import BackupState, RepositoryState
-from pgctl.model.member import Role
-from pgctl.model.partner import Lag, Link
-from pgctl.model.settings import Settings, read
-from pgctl.model.values.pair import Address, Step, Term
+from pgctl.model.features.backups import BackupState, RepositoryState
+from pgctl.model.members.member import Role
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Lag, Link
+from pgctl.model.settings.pair_setting import Address, Step, Term
+from pgctl.model.settings.settings_table import Settings, read
 from pgctl.pair import readiness, verdict
 from pgctl.verdict import heartbeat, judge
 from pgctl.verdict.judge import Level

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive

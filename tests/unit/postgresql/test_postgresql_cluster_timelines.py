@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import KnownTimelines
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.server.server_config import KnownTimelines
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql.wal import cluster_timelines
 
 LINE = TimelineHistory(4, (Switch(1, Lsn(0x100), "first"), Switch(3, Lsn(0x300), "third")))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import paths, settings_copy

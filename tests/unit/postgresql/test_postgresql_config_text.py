@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.model.server_config import Upstream
+from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from pgctl.model.observations import Page
+from pgctl.model.server.observations import Page
 from pgctl.postgresql import data_check
 
 

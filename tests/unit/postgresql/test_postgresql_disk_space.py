@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.clone_plan import Volume
+from pgctl.model.server.clone_plan import Volume
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, kept_data, source_size, staging

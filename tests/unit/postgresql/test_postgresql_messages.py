@@ -6,8 +6,8 @@ import re
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.error_messages import ErrorMessage, Subject
-from pgctl.model.observations import Page
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.server.observations import Page
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints, language, tail

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model.server import Phase, Postmaster, ServerState
+from pgctl.model.server.server_state import Phase, Postmaster, ServerState
 from pgctl.postgresql import files
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.operations import set_aside

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.values import managed_parameters
+from pgctl.model.settings import managed_parameters
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.options import Options
 

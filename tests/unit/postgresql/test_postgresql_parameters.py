@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_config import ServerConfig, Upstream
+from pgctl.model.server.server_state import ControlData
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance

@@ -12,7 +12,7 @@ import pytest
 
 from pgctl.cli.demo import host
 from pgctl.config.sections import Credentials
-from pgctl.model.values.poolers import Pooler
+from pgctl.model.settings.poolers import Pooler
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.server import poolers
 from pgctl.primitives.units import Seconds

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.model.server import Postmaster
+from pgctl.model.server.server_state import Postmaster
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives import linux

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
+from pgctl.model.server.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
 from pgctl.postgresql.operations.prewarm import read_into_cache
 from pgctl.postgresql.run import never
 from pgctl.primitives.errors import ServerError

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.member import RejectedParameter
+from pgctl.model.members.member import RejectedParameter
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import rejections
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.permission import Permission
-from pgctl.model.server import WalEnd
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_state import WalEnd
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import kept_data, remove_data, replaced_data, set_aside, staging, tablespaces
 from pgctl.postgresql.process import rewinding

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.timeline import Parting
+from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql.operations import remove_data
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.errors import ServerError

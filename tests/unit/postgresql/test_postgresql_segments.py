@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments
 

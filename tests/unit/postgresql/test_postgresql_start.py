@@ -4,7 +4,7 @@ import subprocess
 from dataclasses import replace
 
 from pgctl.config.sections import Credentials
-from pgctl.model.server_config import ServerConfig
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
 from pgctl.postgresql.process import postmaster, start

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.state import StateReader
 from pgctl.primitives.units import Seconds

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.server import Phase
+from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.server import transitions
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import ServerError

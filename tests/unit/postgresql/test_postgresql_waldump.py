@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.model.lsn import Lsn
-from pgctl.model.server import WalEnd
+from pgctl.model.server.server_state import WalEnd
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.wal import waldump
 
 

@@ -10,8 +10,8 @@ from contextlib import closing
 import pytest
 
 from pgctl.config.sections import CtlSection
-from pgctl.model import member as model
-from pgctl.model.identity import ClusterId
+from pgctl.model.members import member as model
+from pgctl.model.members.identity import ClusterId
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import operations

@@ -2,11 +2,11 @@
 
 import pytest
 
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.member import Member, MemberName
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.overview import pictures
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.sync import SyncState
 from pgctl.rest import documents
 
 A = MemberName("a")

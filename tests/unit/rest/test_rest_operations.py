@@ -8,7 +8,7 @@ import pytest
 from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.backup import operations as backup
-from pgctl.model import backup as backup_document
+from pgctl.model.features import backups
 from pgctl.model.values import json_values
 from pgctl.pair import operations as pair
 from pgctl.rest import operations as core
@@ -72,9 +72,9 @@ def test_a_wrong_verb_or_choice_is_refused_and_taken_for_no_other(path, body, te
 
 def test_members_errors_are_stored_as_they_were():
     stored = '{"member_errors":["db2: pgbackrest: not found","db3: no keys"]}'
-    state = backup_document.read(stored)
+    state = backups.read(stored)
     assert state.first.member_errors == {"db2": "pgbackrest: not found", "db3": "no keys"}
-    assert json_values.dump(backup_document.to_mapping(state)) == stored
+    assert json_values.dump(backups.to_mapping(state)) == stored
 
 
 def test_a_dry_run_is_known_by_its_body_or_its_verb():

@@ -1,7 +1,7 @@
 """An example of a host, of the member on it, and of its proxies."""
 
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup import configuration, defaults
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import Directory, Host, Needs, debian_server

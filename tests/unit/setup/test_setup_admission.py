@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import join_tokens
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.stored import join_tokens
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest import certificates

@@ -2,12 +2,12 @@
 
 import pytest
 
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.drains import Drain
-from pgctl.model.member import MemberName
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.members.member import MemberName
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.drains import Drain
+from pgctl.model.stored.sync import SyncState
 from pgctl.setup import etcd_leader
 
 CLUSTER = Cluster(

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.setup import etcd_program, obstacles
 from tests.unit.setup.first_host import FirstHost
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.setup import admission, etcd_members, host
 from pgctl.setup.agent import host_care
 from pgctl.setup.agent.host_care import HostCare

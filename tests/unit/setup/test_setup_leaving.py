@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.config.layout import Layout
-from pgctl.model.backup import BackupState, RepositoryState
+from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.setup import facts, host, leaving

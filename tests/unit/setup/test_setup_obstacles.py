@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.distribution import Family, System
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup import obstacles, survey
 from pgctl.setup.facts import CONFINED, LOGS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
 from pgctl.setup.firewall import Firewall

@@ -8,7 +8,7 @@ import pytest
 
 from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.config.layout import Layout
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.setup.agent import proxies as agent
 from pgctl.setup.cli import proxies, proxy_members

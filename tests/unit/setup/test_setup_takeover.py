@@ -16,7 +16,7 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.config.sections import RestSection
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.clock import SystemClock
 from pgctl.setup import ca, host
 from pgctl.setup.proxy import programs, takeover

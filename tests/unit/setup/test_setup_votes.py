@@ -6,9 +6,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pgctl.cli.doctor import checks
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName
-from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, tolerance
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.reports.etcd_status import EtcdStatus, describe, host_report, tolerance
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict.reading import Certificate, LocalAgent, Reading
 

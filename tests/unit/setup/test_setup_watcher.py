@@ -11,7 +11,7 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.dcs import keys
-from pgctl.model.settings import Settings
+from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import configuration, yaml_edit
 from pgctl.setup.agent import proxies

@@ -1,8 +1,8 @@
 """Which member does what in a live upgrade."""
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.sync import SyncState
 from pgctl.upgrade.rules import parts
 
 

@@ -3,11 +3,11 @@
 import pytest
 
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import MemberName
-from pgctl.model.server import DiskSpace, Phase, ServerState, Slot
-from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.model.members.member import MemberName
+from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, Slot
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules import rollback
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model import lsn as lsns
+from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.postgresql.handover import Handover
 

@@ -9,10 +9,10 @@ from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import StartPrimary
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.events import Refused
-from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.event_history.events import Refused
+from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 from tests.unit.ha.journals import after, begun, did, news, view, written

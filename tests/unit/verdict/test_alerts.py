@@ -3,8 +3,8 @@
 import json
 from functools import cache
 
-from pgctl.model.events import Event, Refused, Reported
-from pgctl.model.member import Tags
+from pgctl.model.event_history.events import Event, Refused, Reported
+from pgctl.model.members.member import Tags
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import alerts
 from pgctl.verdict.alerts import Alerting

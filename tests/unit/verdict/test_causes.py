@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import error_messages, failover_checks
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.settings import Settings
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.failover import failover_checks
+from pgctl.model.server import error_messages
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import Failure
 from pgctl.verdict import alerts, judge
 from pgctl.verdict.judge import Level

@@ -2,11 +2,11 @@
 
 import pytest
 
-from pgctl.model import forecast
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import BackendCrashes
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.members.member import BackendCrashes
+from pgctl.model.overview import forecast
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
 from pgctl.verdict import judge
 from tests.unit.agent import site
 from tests.unit.verdict.readings import NOW, healthy, read

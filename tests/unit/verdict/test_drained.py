@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import drains
-from pgctl.model.drains import Drain
-from pgctl.model.member import Tags
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.members.member import Tags
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored import drains
+from pgctl.model.stored.drains import Drain
+from pgctl.model.stored.sync import SyncState
 from pgctl.verdict import judge, reboot
 from tests.unit.agent import site
 from tests.unit.verdict.readings import NOW, healthy, read

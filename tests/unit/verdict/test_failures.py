@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import sync
-from pgctl.model.documents import member_report
-from pgctl.model.events import Event
+from pgctl.model.documents import report_document
+from pgctl.model.event_history.events import Event
+from pgctl.model.stored import sync
 from pgctl.verdict import failover_forecast, judge, reboot
 from tests.unit.agent import site
 from tests.unit.verdict.causes import REFUSED, THEN, findings, ids
@@ -100,7 +100,7 @@ def test_the_server_says_whether_commits_wait_without_synchronous_mode(names, st
     reading = replace(
         reading,
         answers=(
-            replace(primary, report=member_report.read({**member_report.write(primary.report), "replication": senders})),
+            replace(primary, report=report_document.read({**report_document.write(primary.report), "replication": senders})),
             *others,
         ),
     )

@@ -10,15 +10,14 @@ from pgctl.agent.api import overview
 from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.cli.views import verdict as view
-from pgctl.model import forecast
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Status
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import PendingParameter, ScheduledRestart
-from pgctl.model.picture import WalLag
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.members.member import PendingParameter, ScheduledRestart
+from pgctl.model.overview import forecast, pictures
+from pgctl.model.overview.pictures import WalLag
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import documents
 from pgctl.verdict import availability, judge, reboot

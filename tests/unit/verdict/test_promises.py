@@ -7,10 +7,10 @@ import pytest
 
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.views import fleet_status
-from pgctl.model.cluster import Alarm, Status
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Alarm, Status
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
 from pgctl.verdict import judge, promises, reboot

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values import secret_settings
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings import secret_settings
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import heartbeat, reboot
 from tests.unit.agent import site

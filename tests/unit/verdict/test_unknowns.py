@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Status
-from pgctl.model.observations import ProbeTrouble
-from pgctl.model.settings import Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.overview import pictures
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.server.observations import ProbeTrouble
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
 from pgctl.verdict import failover_forecast, judge, reboot

@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 
 from pgctl.cli.views import verdict as view
-from pgctl.model import forecast
-from pgctl.model.cluster import Status
-from pgctl.model.documents import member_report
-from pgctl.model.events import Event
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
-from pgctl.model.peer_status import AccessProblem
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.etcd_status import EtcdStatus
-from pgctl.model.values.proxy import Proxy
+from pgctl.model.documents import report_document
+from pgctl.model.event_history.events import Event
+from pgctl.model.overview import forecast
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.reports.peer_status import AccessProblem
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
@@ -32,7 +32,7 @@ def checks(findings):
 
 def with_body(reading, name, **fields):
     answers = tuple(
-        replace(each, report=member_report.read({**member_report.write(each.report), **fields}))
+        replace(each, report=report_document.read({**report_document.write(each.report), **fields}))
         if each.name == name
         else each
         for each in reading.answers

@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.model.settings import SyncMode
-from pgctl.model.sync import SyncState
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.sync import SyncState
 from pgctl.verdict.judge import judge
 from tests.unit.verdict.readings import healthy, read
 

@@ -2,10 +2,10 @@
 
 from datetime import UTC, datetime
 
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member_report
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings
+from pgctl.model.documents import report_document
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import parameters
 from pgctl.verdict.reading import LocalAgent, Reading
 
@@ -17,7 +17,7 @@ def test_only_the_member_that_cannot_hold_a_size_is_named():
     small = {"memory": 4 * 1024**3}
     own = {"large": {"memory": 32 * 1024**3}, "small": small, "own": small | {"overrides": ["parameters.shared_buffers"]}}
     answers = tuple(
-        PeerStatus(name, True, report=member_report.read({"pgctl": fields}))
+        PeerStatus(name, True, report=report_document.read({"pgctl": fields}))
         for name, fields in (own | {"earlier": {}}).items()
     )
     assert [fact.member for fact in parameters.beyond_memory(Reading("prod", NOW, cluster, answers=answers))] == ["small"]

@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.verdict.judge import judge
 from tests.unit.verdict.readings import NOW, healthy, read
 

@@ -8,10 +8,10 @@ from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.model.documents import tags
-from pgctl.model.settings import CrossSite, Settings, SyncMode
-from pgctl.model.sync import SyncState
-from pgctl.model.values.dcs_servers import DcsServer, DcsServers, Health
-from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.etcd_status import EtcdStatus
+from pgctl.model.settings.settings_table import CrossSite, Settings, SyncMode
+from pgctl.model.stored.sync import SyncState
 from pgctl.verdict import judge, sites
 from tests.unit.agent import site as clusters
 from tests.unit.verdict.readings import healthy, read

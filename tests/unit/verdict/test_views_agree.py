@@ -13,7 +13,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import View
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.clock import SystemClock
 from pgctl.rest.client import MemberClient
 from pgctl.verdict import alerts

@@ -8,11 +8,14 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, TimeLimit
-from pgctl.model import failsafe, holdups, hot_pages, restarts
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.failsafe import Ping
-from pgctl.model.member import Role
+from pgctl.model.failover import holdups
+from pgctl.model.members.member import Role
+from pgctl.model.overview import restarts
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.server import hot_pages
+from pgctl.model.stored import failsafe
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.failsafe import Ping
 from pgctl.model.values import json_values
 from pgctl.rest.operation import Document, DryRun
 from pgctl.rest.operations import Prewarm, Reinitialize, Restart

@@ -5,8 +5,8 @@ from typing import Any, NamedTuple
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, Handler, Handlers, TimeLimit
-from pgctl.model.cluster import Cluster
-from pgctl.model.failsafe import Ping
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failsafe import Ping
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import show_duration

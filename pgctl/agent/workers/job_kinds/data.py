@@ -5,10 +5,10 @@ from dataclasses import replace
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Bootstrap, Clone, Rebuild, RecoverBackup, Rewind
-from pgctl.model import clone_plan
-from pgctl.model.events import LostWal
-from pgctl.model.member import State
-from pgctl.model.server_config import Replacement, ServerConfig, Upstream
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.members.member import State
+from pgctl.model.server import clone_plan
+from pgctl.model.server.server_config import Replacement, ServerConfig, Upstream
 from pgctl.primitives.errors import NotBegun, ServerError
 
 _FREE_SPACE = "Free disk space, or run `pgctl reinit`, which offers to delete them first."

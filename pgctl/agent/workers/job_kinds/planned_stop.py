@@ -1,4 +1,4 @@
-"""Does what is slow about a planned stop while clients still write. `model.holdups` has the limits.
+"""Does what is slow about a planned stop while clients still write. `model.failover.holdups` has the limits.
 
 That is the checkpoint, the end of long transactions, the replay on the standbys that writes will wait for, and for a
 switchover also the candidate's restartpoint.
@@ -10,9 +10,10 @@ from contextlib import suppress
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.poolers import TRANSACTIONS_WITHIN
-from pgctl.model import holdups, replay
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.replay import CatchUp, Sample
+from pgctl.model.failover import holdups
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.wal import replay
+from pgctl.model.wal.replay import CatchUp, Sample
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds, show_bytes, show_duration
 

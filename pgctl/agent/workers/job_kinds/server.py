@@ -7,9 +7,9 @@ from dataclasses import replace
 from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import CopySlots, Promote, Restart, StartPrimary, StartStandby, Stop
-from pgctl.model import holdups
-from pgctl.model import lsn as lsns
-from pgctl.model.events import LostWal
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.failover import holdups
+from pgctl.model.wal import lsns
 
 log = logging.getLogger(__name__)
 

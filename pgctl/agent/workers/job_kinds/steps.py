@@ -10,12 +10,12 @@ from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
-from pgctl.model import holdups
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.events import LostWal
-from pgctl.model.member import State
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.event_history.events import LostWal
+from pgctl.model.failover import holdups
+from pgctl.model.members.member import State
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting

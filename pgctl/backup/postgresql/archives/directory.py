@@ -15,8 +15,8 @@ from pathlib import Path
 from pgctl.backup.postgresql.archives import incremental
 from pgctl.backup.postgresql.archives.source import Ask, Run, Source
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError, explained

@@ -12,8 +12,8 @@ from typing import ClassVar
 from pgctl.backup import contents, repository
 from pgctl.backup.postgresql.archives.source import Ask, Run, Source
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model import lsn as lsns
 from pgctl.model.values import json_values
+from pgctl.model.wal import lsns
 from pgctl.postgresql import run
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError

@@ -11,7 +11,7 @@ from pgctl.backup.postgresql.archives import programs
 from pgctl.backup.postgresql.archives.directory import Directory
 from pgctl.backup.postgresql.archives.source import Ask, Source
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.backup import Ordinal
+from pgctl.model.features.backups import Ordinal
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options

@@ -10,8 +10,8 @@ from pathlib import Path
 from pgctl.backup import continuity
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
-from pgctl.model import timeline as timelines
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal import timelines
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance

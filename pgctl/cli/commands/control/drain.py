@@ -12,7 +12,7 @@ from pgctl.cli.operations import undrain as undrain_operations
 from pgctl.cli.operations.drain_steps import DrainOptions, Stage
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import drains
+from pgctl.model.stored import drains
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 _member = click.argument("words", nargs=-1, metavar="[CLUSTER] [MEMBER]", shell_complete=choices.clusters_and_members)

@@ -18,10 +18,11 @@ from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
-from pgctl.model import config_owners, settings, sync_eligibility
-from pgctl.model.cluster import Cluster
-from pgctl.model.config_owners import Change
-from pgctl.model.values import merge, parameter_names, postgresql_section
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_table
+from pgctl.model.settings.config_owners import Change
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import merge
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.primitives.units import show_list
 
@@ -68,8 +69,8 @@ def _put(stored: Mapping[str, object], names: Sequence[str], value: object) -> d
 
 def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
     """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
-    old = set(settings.errors(before))
-    return tuple(error for error in settings.errors(after) if error not in old)
+    old = set(settings_table.errors(before))
+    return tuple(error for error in settings_table.errors(after) if error not in old)
 
 
 def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
@@ -77,7 +78,9 @@ def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[st
     leader = cluster.leader_name
     if leader is None or sync_eligibility.lack_by_site(cluster, leader):
         return ()
-    lack = sync_eligibility.lack_by_site(cluster._replace(settings=settings.read(changed, cluster.settings)[0]), leader)
+    lack = sync_eligibility.lack_by_site(
+        cluster._replace(settings=settings_table.read(changed, cluster.settings)[0]), leader
+    )
     return (f"the primary {leader} {lack}",) if lack else ()
 
 
@@ -89,7 +92,7 @@ def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
 
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Offers `name=` for each cluster-wide setting, with its meaning."""
-    rows = {row.name: row.meaning for row in settings.TABLE if row.name != "postgresql"}
+    rows = {row.name: row.meaning for row in settings_table.TABLE if row.name != "postgresql"}
     rows |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
     return [CompletionItem(f"{name}=", help=meaning) for name, meaning in rows.items() if name.startswith(incomplete)]
 
@@ -148,7 +151,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     try:
         changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
         kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
-        permitted = config_owners.permitted(found.config, settings.plain_numbers(changed), kind)
+        permitted = config_owners.permitted(found.config, settings_table.plain_numbers(changed), kind)
         return _store(context, found, permitted, quiet, force)
     except PgctlError as error:
         if text is not None:

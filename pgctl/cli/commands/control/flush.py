@@ -10,11 +10,11 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Rejected
-from pgctl.model import request_conflicts
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, State
-from pgctl.model.values.pair import Step
+from pgctl.model.failover import request_conflicts
+from pgctl.model.members.member import Member, State
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.settings.pair_setting import Step
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.rest import operations
 

@@ -8,11 +8,12 @@ from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
-from pgctl.model import agent_advice, membership
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import member_report
-from pgctl.model.member import slot_name
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import slot_name
+from pgctl.model.overview import agent_advice
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.rest import operations, schema
@@ -129,7 +130,7 @@ def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[Call
         if answer.call.name in names:
             found[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
             continue
-        for sender in member_report.read(answer.document).replication or ():
+        for sender in report_document.read(answer.document).replication or ():
             name = sender.application_name
             if name and name in names:
                 found.setdefault(name, f"the server of {name} streams from {answer.call.name}")

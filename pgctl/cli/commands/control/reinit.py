@@ -14,13 +14,15 @@ from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
-from pgctl.model import clone_plan, restarts, states
-from pgctl.model.api_answers import ApiAnswer
-from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import of_reinit, reinit_step
-from pgctl.model.member import Member, State, nothing
-from pgctl.model.membership import is_streaming
-from pgctl.model.peer_status import PeerStatus
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, State, nothing
+from pgctl.model.overview import restarts
+from pgctl.model.overview.forecast import of_reinit, reinit_step
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server import clone_plan
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import is_streaming
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import operations, schema

@@ -5,7 +5,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
-from pgctl.model.api_answers import ApiAnswer
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.primitives.errors import ExitCode
 from pgctl.rest import operations
 

@@ -9,8 +9,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import pictures
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 SENTENCE = "Yes I am aware"

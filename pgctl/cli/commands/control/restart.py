@@ -20,7 +20,7 @@ from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
-from pgctl.model import restarts
+from pgctl.model.overview import restarts
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration
 from pgctl.rest import schema

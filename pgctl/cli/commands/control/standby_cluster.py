@@ -13,9 +13,10 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import settings, states
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member, Role, State
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, Role, State
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _STOP_TIMEOUT = 300.0
@@ -96,7 +97,7 @@ def run(
             return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
-    if settings.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
+    if settings_table.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
         if promotes and not dry_run:  # an earlier run may have been interrupted
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))

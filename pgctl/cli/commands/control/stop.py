@@ -10,9 +10,9 @@ from pgctl.cli.operations import forecast, outcome, stop_and_start
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.runner import Runner
-from pgctl.model import membership
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
+from pgctl.model.overview import pictures
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun

@@ -10,10 +10,10 @@ from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import failover_checks, sites
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
+from pgctl.model.failover import failover_checks, sites
+from pgctl.model.overview.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import schema
 

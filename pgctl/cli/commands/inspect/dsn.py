@@ -11,11 +11,10 @@ from pgctl.cli import connection_strings, options, pooler_advice, target
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
-from pgctl.model import addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.settings import Consent
-from pgctl.model.values import json_values
-from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.settings.proxy_setting import POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.settings.settings_table import Consent
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}

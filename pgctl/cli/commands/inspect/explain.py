@@ -13,9 +13,9 @@ from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict as verdict_view
 from pgctl.cli.views import without_store
-from pgctl.model import agent_advice
-from pgctl.model.documents import member_report
-from pgctl.model.member import Member
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import Member
+from pgctl.model.overview import agent_advice
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
@@ -87,7 +87,7 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
     document = answer.document
     if "sentence" in document:
         return {"name": name, **document}
-    report = member_report.read(document)
+    report = report_document.read(document)
     if report.state is not None:  # Patroni answers any unknown path with its status
         return {
             "name": name,

@@ -11,11 +11,11 @@ from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import events as events_view
 from pgctl.cli.views import fleet_history, without_store
-from pgctl.model import leader_change
-from pgctl.model import lsn as lsns
-from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.events import LEADER_CHANGES, Journal
-from pgctl.model.history import History, HistoryLine
+from pgctl.model.documents import cluster_documents
+from pgctl.model.event_history import leader_change
+from pgctl.model.event_history.events import LEADER_CHANGES, Journal
+from pgctl.model.wal import lsns
+from pgctl.model.wal.history import History, HistoryLine
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 from pgctl.primitives.units import show_count, show_moment
 from pgctl.rest import schema

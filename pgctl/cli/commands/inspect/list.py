@@ -15,9 +15,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import picture as pictures
-from pgctl.model.cluster import Cluster
-from pgctl.model.picture import Picture
+from pgctl.model.overview import pictures
+from pgctl.model.overview.pictures import Picture
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.verdict import availability
 

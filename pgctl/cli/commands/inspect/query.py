@@ -13,7 +13,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlError
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 _PROBE_TIMEOUT = 5.0

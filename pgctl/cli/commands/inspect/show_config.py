@@ -9,9 +9,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import without_store
-from pgctl.model import settings
-from pgctl.model.cluster import Cluster
-from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.documents import cluster_documents
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_bytes
 from pgctl.rest import schema
@@ -44,7 +44,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
         config = cluster_documents.read_config(without_store.last_reading(context, scope, schema.CONFIG) or "")
         if config is None:
             raise
-        last = Cluster(scope, settings=settings.read(config)[0], config=config)
+        last = Cluster(scope, settings=settings_table.read(config)[0], config=config)
         context.print_text(render(select_settings(last, effective), Format(output_format)))
         return without_store.report_error(context, error)
     context.warn(*context.store(scope).notes)

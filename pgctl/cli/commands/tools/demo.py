@@ -19,8 +19,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
 from pgctl.cli.demo.plan import KINDS, SUPERUSER, Plan
 from pgctl.config import load, privileges
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 

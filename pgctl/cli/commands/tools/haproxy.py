@@ -14,10 +14,10 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.config.sections import CtlSection
-from pgctl.model import addresses
-from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
-from pgctl.model.values.proxy import READ_BALANCE, READ_CHECK
+from pgctl.model.members.member import Member
+from pgctl.model.settings.proxy_setting import READ_BALANCE, READ_CHECK
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.escapes import escape
 

@@ -18,9 +18,9 @@ from pgctl.config import access_file
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import relay
 from pgctl.dcs.store import Applied
-from pgctl.model import access_grants, membership
-from pgctl.model.access_grants import Grant
-from pgctl.model.member import Member
+from pgctl.model.members.member import Member
+from pgctl.model.stored import access_grants, membership
+from pgctl.model.stored.access_grants import Grant
 from pgctl.primitives.errors import RequestRefused, UsageError
 from pgctl.primitives.units import Wall, show_count, show_list
 from pgctl.rest import certificates, schema

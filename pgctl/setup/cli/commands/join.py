@@ -8,8 +8,9 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import prompt
-from pgctl.model import memory_limits, sites
-from pgctl.model.cluster import Cluster
+from pgctl.model.failover import sites
+from pgctl.model.settings import memory_limits
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, ExitCode, PeerError, StoreUnreachable, UsageError
 from pgctl.setup import (

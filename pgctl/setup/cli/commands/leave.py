@@ -15,11 +15,11 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.config import distribution
-from pgctl.model import membership
-from pgctl.model.backup import READ_ONLY_MARK, Ordinal
-from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.picture import Source
+from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
+from pgctl.model.overview.pictures import Source
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey

@@ -7,9 +7,10 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
-from pgctl.model import failover_outcome, membership
-from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.values.etcd_status import EtcdStatus, tolerance
+from pgctl.model.failover import failover_outcome
+from pgctl.model.reports.etcd_status import EtcdStatus, tolerance
+from pgctl.model.stored import membership
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan

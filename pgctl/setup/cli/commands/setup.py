@@ -13,8 +13,8 @@ from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
-from pgctl.model import membership
-from pgctl.model.cluster import Cluster
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, ExitCode
 from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies

@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.dcs.store import Applied
-from pgctl.model.join_tokens import JoinToken
+from pgctl.model.stored.join_tokens import JoinToken
 from pgctl.primitives.errors import RequestRefused, UsageError
 from pgctl.setup.cli import hosts
 

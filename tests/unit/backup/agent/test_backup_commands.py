@@ -10,11 +10,11 @@ from pgctl.backup.agent import commands
 from pgctl.backup.rules.jobs import Recover, RecoverRequest
 from pgctl.ha.types.jobs import Clone
 from pgctl.ha.types.view import JobState
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.documents import member_report
-from pgctl.model.member import State
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.settings import Settings, StandbyCluster
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import Settings, StandbyCluster
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from tests.unit.agent.command_client import ME, STARTED, CommandClient, done, view
 
 
@@ -63,7 +63,7 @@ def test_what_keeps_a_cluster_from_going_back() -> None:
     assert commands.blocker(led, "a") is None
     assert "maintenance" in commands.blocker(led._replace(settings=Settings(pause=True)), "a")
     assert "standby cluster" in commands.blocker(led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a")
-    there = PeerStatus("b", True, restored_to="T", report=member_report.read({"state": "restored"}))
+    there = PeerStatus("b", True, restored_to="T", report=report_document.read({"state": "restored"}))
     assert commands.unready(there, "T") is None and "does not have" in commands.unready(there, "U")
     assert "gone" in commands.unready(PeerStatus("b", False, problem="gone"), "T")
 

@@ -5,8 +5,8 @@ import json
 from pgctl.backup import operations
 from pgctl.backup.agent import listing
 from pgctl.backup.rules.catalog import Backup, BackupList, write_backups
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from tests.unit.agent.command_client import Asked
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
 from tests.unit.agent.snapshots import cluster, primary, snapshot, standby

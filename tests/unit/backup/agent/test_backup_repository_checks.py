@@ -10,8 +10,8 @@ from pgctl.backup.agent import repository_checks
 from pgctl.backup.postgresql import pgbackrest
 from pgctl.backup.postgresql.pgbackrest import Archiver
 from pgctl.ha.types.view import View
-from pgctl.model.backup import Ordinal, RepositoryState
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import Ordinal, RepositoryState
+from pgctl.model.wal.timelines import TimelineHistory
 from tests.unit.agent import snapshots
 from tests.unit.dcs.manual_clock import ManualClock
 

@@ -9,8 +9,8 @@ from pgctl.backup.continuity import SEGMENT_SIZE
 from pgctl.backup.postgresql import forwarding
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model.backup import FULL, RepositoryState, Run
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.features.backups import FULL, RepositoryState, Run
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.errors import ServerError
 from tests.unit.backup.fake_archive import FakeArchive, segment
 

@@ -9,12 +9,12 @@ from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.members import RequestOutcome
-from pgctl.model.cluster import Cluster, Leader, Revision
-from pgctl.model.documents import member_report
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.peer_status import PeerStatus
-from pgctl.model.sync import SyncState
+from pgctl.model.documents import report_document
+from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from tests.unit.agent.fakes import FakeClock
 
@@ -23,7 +23,7 @@ TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
 def said(state="running", restored_to="", **explanation):
     body = {"state": state, "pgctl": {"restored_to": restored_to} if restored_to else {}}
-    return follow.read(PeerStatus("b", True, state=state, report=member_report.read(body)), explanation, TO)
+    return follow.read(PeerStatus("b", True, state=state, report=report_document.read(body)), explanation, TO)
 
 
 def test_how_far_it_is():
@@ -43,7 +43,7 @@ def test_why_it_failed():
 
 
 def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
-    status = PeerStatus("b", True, state="restored", report=member_report.read({"pgctl": {"restored_to": TO.isoformat()}}))
+    status = PeerStatus("b", True, state="restored", report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
     explanation = {"deeds": [{"what": "recover", "at": "2", "failed": "DROP DATABASE had begun"}]}
     outcomes = [follow.read(status, explanation, TO, before)[0] for before in ("1", "2", None)]
     assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
@@ -63,7 +63,7 @@ THREE = cluster(member("a"), member("b"), member("c"), sync=("b",))
 def chosen(found, name=None, *, only=False, holds=""):
     body = {"pgctl": {"restored_to": TO.isoformat()}}
     return plan.select_member(
-        found, [PeerStatus(holds, True, report=member_report.read(body))] if holds else [], name, TO, only=only
+        found, [PeerStatus(holds, True, report=report_document.read(body))] if holds else [], name, TO, only=only
     ).name
 
 
@@ -142,5 +142,5 @@ def test_the_wait_for_an_only_member_has_an_end():
 
 
 def test_a_member_that_does_not_answer_is_the_last_choice():
-    statuses = [PeerStatus("b", True, report=member_report.read({"state": "running"})), PeerStatus("c", False)]
+    statuses = [PeerStatus("b", True, report=report_document.read({"state": "running"})), PeerStatus("c", False)]
     assert plan.select_member(THREE, statuses, None, TO, only=True).name == "b"

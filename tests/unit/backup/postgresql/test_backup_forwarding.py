@@ -13,8 +13,8 @@ from pgctl.backup.postgresql import forwarding
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import WalFiles
-from pgctl.model.backup import Run
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.features.backups import Run
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.errors import NotBegun, ServerError
 
 SIZE = 1 << 20

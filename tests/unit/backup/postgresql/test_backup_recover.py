@@ -14,8 +14,8 @@ from pgctl.backup.postgresql.wal_check import Checked
 from pgctl.backup.repository import Repository
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
-from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import recovery_target

@@ -8,8 +8,8 @@ from pgctl.backup.continuity import SEGMENT_SIZE, Wal
 from pgctl.backup.postgresql import replay
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
-from pgctl.model.backup import FULL, Run
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.features.backups import FULL, Run
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from tests.unit.backup.fake_archive import FakeArchive
 

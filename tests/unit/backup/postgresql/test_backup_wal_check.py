@@ -11,8 +11,8 @@ from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.wal_check import Checked
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
-from pgctl.model import lsn as lsns
-from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.model.wal import lsns
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError

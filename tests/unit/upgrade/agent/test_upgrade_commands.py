@@ -10,11 +10,11 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.documents.cluster import read_upgrade, write_upgrade
-from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.server import Phase
-from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
+from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.server.server_config import Upstream
+from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.agent import on_server

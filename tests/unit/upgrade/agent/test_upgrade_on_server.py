@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.model.member import RejectedParameter
+from pgctl.model.members.member import RejectedParameter
 from pgctl.primitives.errors import Failure
 from pgctl.upgrade import operations
 from pgctl.upgrade.agent import jobs, on_server

@@ -1,6 +1,6 @@
 """Which requests to upgrade are accepted."""
 
-from pgctl.model.upgrade import UpgradePlan
+from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.upgrade.operations import CheckHost, Upgrade
 from tests.unit.agent.api_requests import LEADER, order, refusal
 from tests.unit.agent.snapshots import cluster, primary, snapshot

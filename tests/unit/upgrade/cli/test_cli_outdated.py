@@ -12,7 +12,7 @@ import pytest
 
 import pgctl
 from pgctl.agent.system import updates
-from pgctl.model import picture
+from pgctl.model.overview import pictures
 from pgctl.upgrade.agent import own_restart
 from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
@@ -110,7 +110,7 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
 def test_an_agent_from_before_1_that_pgctl_cannot_restart_is_no_internal_error() -> None:
     hosts = {"b": "internal error"}
     found = minor.Installed(hosts, {"b": AgentRelease("0.1.0", problem="systemd does not run it")})
-    blocker = minor.make_plan(picture.draw(site.cluster("a", "b", leader="a")), found).blockers[-1]
+    blocker = minor.make_plan(pictures.draw(site.cluster("a", "b", leader="a")), found).blockers[-1]
     assert blocker.endswith("restart it on its host") and "internal" not in blocker
 
 

@@ -9,13 +9,13 @@ import pytest
 from pgctl.cli import target
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views import cluster as views
-from pgctl.model.backup import BackupState, RepositoryState
-from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.documents.cluster import write_upgrade
-from pgctl.model.documents.member import read_member, write_member
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan, UpgradeProgress
+from pgctl.model.documents.cluster_documents import write_upgrade
+from pgctl.model.documents.member_document import read_member, write_member
+from pgctl.model.features.backups import BackupState, RepositoryState
+from pgctl.model.features.upgrade import LIVE, SLOTS, Step, UpgradePlan, UpgradeProgress
+from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal.lsns import Lsn
 from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict.reading import Reading

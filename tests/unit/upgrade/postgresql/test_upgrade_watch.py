@@ -1,6 +1,6 @@
 """When apply workers count as failing, what they are quoted with, and how progress is told."""
 
-from pgctl.model.upgrade import UpgradeProgress
+from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.upgrade.postgresql import column_marks
 from pgctl.upgrade.postgresql.meter import Meter
 from pgctl.upgrade.postgresql.watch import Worker

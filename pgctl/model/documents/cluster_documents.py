@@ -1,0 +1,252 @@
+"""Reads and writes the cluster's documents. Reading is lenient; writing gives exact, compact JSON.
+
+No function here raises on any text. `dcs.cluster_store` knows which key holds which document. The functions for members are
+in `documents.member`, and are exported here too.
+"""
+
+import re
+from collections.abc import Mapping
+
+from pgctl.model.documents.member_document import read_member as read_member
+from pgctl.model.documents.member_document import write_member as write_member
+from pgctl.model.features.upgrade import UpgradePlan
+from pgctl.model.members.member import MemberName
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.values import json_values
+from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
+from pgctl.model.wal.lsns import Lsn
+
+_LEGACY_FAILOVER_REQUEST = r'([^:{}\[\]"]*):([^:{}\[\]"]*)\Z'
+
+
+def read_leader(text: str) -> MemberName | None:
+    """The holder's name, byte for byte; None for an empty value."""
+    return MemberName(text) if text else None
+
+
+def read_initialize(text: str) -> str:
+    """Empty: bootstrap in progress; else the system identifier, or something invalid that the leader overwrites."""
+    return text.strip()
+
+
+def read_config(text: str) -> Mapping[str, object] | None:
+    """The stored settings as written; None when it is no JSON object."""
+    return json_values.mapping(json_values.load(text))
+
+
+def write_config(config: Mapping[str, object]) -> str:
+    return json_values.dump(settings_table.plain_numbers(config))
+
+
+def read_status(text: str) -> Status:
+    """Reads `/status`, which may be a bare position. A field of a wrong type is absent; such a slot position is 0."""
+    value = json_values.load(text)
+    if isinstance(value, int):
+        return Status(optime=json_values.position(value) or Lsn(0))
+    document = json_values.fields(value)
+    slots = json_values.fields(json_values.nested(document.get("slots")))
+    retain = json_values.nested(document.get("retain_slots"))
+    return Status(
+        optime=json_values.position(document.get("optime")) or Lsn(0),
+        slots={name: json_values.position(lsn) or 0 for name, lsn in slots.items()},
+        retain_slots=tuple(name for name in _items(retain) if isinstance(name, str)),
+        lost_slots=json_values.texts(document.get("lost_slots")),
+        local_commits=json_values.text(document.get("local_commits")) or "",
+        current_site=json_values.name(document.get("current_site")),
+    )
+
+
+def read_optime(text: str) -> Status:
+    """The key `optime/leader`, which stands in for an absent `status`: decimal text."""
+    return Status(optime=json_values.position(text) or Lsn(0))
+
+
+def write_status(status: Status) -> str:
+    written: dict[str, object] = {"optime": status.optime}
+    if status.slots:
+        written["slots"] = dict(status.slots)
+    if status.retain_slots:
+        written["retain_slots"] = sorted(status.retain_slots)
+    if status.lost_slots:
+        written["lost_slots"] = list(status.lost_slots)
+    if status.local_commits:
+        written["local_commits"] = status.local_commits
+    if status.current_site:
+        written["current_site"] = status.current_site
+    return json_values.dump(written)
+
+
+def read_sync(text: str) -> SyncState:
+    """The synchronous state; not active if it is unreadable, or has no leader or no valid quorum."""
+    document = json_values.fields(json_values.load(text))
+    leader = json_values.text(document.get("leader"))
+    quorum = json_values.integer(document["quorum"]) if document.get("quorum") is not None else 0
+    if leader is None or quorum is None:
+        return SyncState()
+    names = document.get("sync_standby")
+    listed = names.split(",") if isinstance(names, str) else [name for name in _items(names) if isinstance(name, str)]
+    return SyncState(leader, tuple(name.strip() for name in listed if name.strip()), max(0, quorum))
+
+
+def write_sync(sync: SyncState) -> str:
+    """The object that Patroni writes; `{}` when not active."""
+    if not sync.active:
+        return "{}"
+    standbys = ",".join(sorted(sync.standbys)) or None
+    return json_values.dump({"leader": sync.leader, "sync_standby": standbys, "quorum": sync.quorum})
+
+
+def read_history(text: str) -> History:
+    """Reads `/history` and drops unusable lines. It is `known` only if it is an array that is empty or ends in a usable
+    line.
+    """
+    value = json_values.load(text)
+    if not isinstance(value, list):
+        return History()
+    lines = [_history_line(row) for row in value]
+    known = not lines or lines[-1] is not None
+    return History(tuple(line for line in lines if line is not None), known)
+
+
+def write_history(history: History) -> str:
+    return json_values.dump([_history_row(line) for line in history.lines])
+
+
+def read_promotion(document: Mapping[str, object]) -> History:
+    """The last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
+    line = _history_line(document.get("last_promotion"))
+    return History((line,), True) if line is not None and line.leader else History()
+
+
+def write_promotion(history: History) -> dict[str, object]:
+    return {"last_promotion": _history_row(history.lines[-1])} if history.lines else {}
+
+
+def _history_line(row: object) -> HistoryLine | None:
+    if not isinstance(row, list) or not 3 <= len(row) <= 5:
+        return None
+    timeline, lsn = json_values.timeline(row[0]), json_values.position(row[1])
+    if timeline is None or lsn is None:
+        return None
+    reason, timestamp, leader = [value if isinstance(value, str) else "" for value in [*row[2:], "", ""]][:3]
+    return HistoryLine(timeline, lsn, reason, timestamp, leader, len(row))
+
+
+def _history_row(line: HistoryLine) -> list[object]:
+    """The fields of a line: as many as it was stored with, or more if later ones have a value."""
+    row: list[object] = [line.timeline, line.lsn, line.reason, line.timestamp, line.leader]
+    needed = 5 if line.leader else 4 if line.timestamp else 3
+    return row[: min(5, max(needed, line.fields))]
+
+
+def read_timeline_claim(text: str) -> TimelineClaim:
+    document = json_values.fields(json_values.load(text))
+    return json_values.record(TimelineClaim, document, timeline=json_values.timeline(document.get("timeline")) or 0)
+
+
+def write_timeline_claim(claim: TimelineClaim) -> str:
+    return json_values.dump({"timeline": claim.timeline, "member": claim.member})
+
+
+def read_failover_request(text: str) -> FailoverRequest | None:
+    """The request in `failover`, None when there is none. A time that cannot be read becomes `schedule_error`.
+
+    Accepts the old form `leader:candidate`, but does not mistake broken JSON for it.
+    """
+    value = json_values.load(text)
+    if value is None:
+        old = re.match(_LEGACY_FAILOVER_REQUEST, text)
+        value = {"leader": old[1].strip(), "member": old[2].strip()} if old else None
+    document = json_values.fields(value)
+    leader, candidate = json_values.name(document.get("leader")), json_values.name(document.get("member"))
+    if leader is None and candidate is None:
+        return None
+    scheduled_at, error = json_values.timestamp(document.get("scheduled_at"))
+    by, restored_to = (json_values.text(document.get(key)) or "" for key in ("by", "restored_to"))
+    return FailoverRequest(
+        leader,
+        candidate,
+        scheduled_at,
+        error,
+        by,
+        restored_to,
+        allow_slot_loss=json_values.flag(document.get("allow_slot_loss")),
+        allow_hazard=json_values.flag(document.get("allow_hazard")),
+        site=None if candidate else json_values.name(document.get("site")),
+    )
+
+
+def write_failover_request(request: FailoverRequest | None) -> str:
+    """Omits fields without a value. `{}` means that there is no request."""
+    if request is None:
+        return "{}"
+    at = request.scheduled_at.isoformat() if request.scheduled_at else None
+    written = {
+        "leader": request.leader,
+        "member": request.candidate,
+        "site": request.site,
+        "scheduled_at": at,
+        "by": request.by,
+    }
+    own = {
+        "restored_to": request.restored_to,
+        "allow_slot_loss": request.allow_slot_loss,
+        "allow_hazard": request.allow_hazard,
+    }
+    return json_values.dump({key: value for key, value in (*written.items(), *own.items()) if value})
+
+
+def read_upgrade(text: str) -> UpgradePlan:
+    plan = json_values.record(UpgradePlan, json_values.load(text))
+    return plan if plan.to else UpgradePlan()
+
+
+def write_upgrade(plan: UpgradePlan) -> str:
+    """Omits empty fields."""
+    return json_values.dump({name: value for name, value in plan._asdict().items() if value})
+
+
+def read_failsafe(text: str) -> Mapping[str, str] | None:
+    """Member name → API URL. A URL of a wrong type becomes empty: its member still counts, but cannot be asked."""
+    document = json_values.mapping(json_values.load(text))
+    return None if document is None else {name: json_values.text(url) or "" for name, url in document.items()}
+
+
+def write_failsafe(failsafe: Mapping[str, str]) -> str:
+    return json_values.dump(dict(failsafe))
+
+
+# --- checks of a document's form, for warnings ---
+
+
+def is_object(text: str) -> bool:
+    """Whether the text is a JSON object. An empty text and null stand for an absent one, and are valid too."""
+    return text in ("", "null") or json_values.mapping(json_values.load(text)) is not None
+
+
+def is_history(text: str) -> bool:
+    return isinstance(json_values.load(text), list)
+
+
+def is_status(text: str) -> bool:
+    """An object or a bare position."""
+    value = json_values.load(text)
+    return text == "null" or json_values.integer(value) is not None or json_values.mapping(value) is not None
+
+
+def is_failover_request(text: str) -> bool:
+    """An object or the old form `leader:candidate`."""
+    return is_object(text) or re.match(_LEGACY_FAILOVER_REQUEST, text) is not None
+
+
+def is_identifier(text: str) -> bool:
+    """Empty while the cluster is being made, else ten digits or more."""
+    value = read_initialize(text)
+    return not value or (value.isdigit() and len(value) >= 10)
+
+
+def _items(value: object) -> list[object]:
+    return value if isinstance(value, list) else []

@@ -1,0 +1,220 @@
+"""Reads and writes the document `members/<name>`. Reading is lenient; writing is exact.
+
+No function here raises on any text.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from urllib.parse import parse_qsl, urlsplit, urlunsplit
+
+from pgctl.model.documents import tags
+from pgctl.model.event_history import events
+from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.members.member import (
+    BackendCrashes,
+    FailedStart,
+    Member,
+    MemberName,
+    PendingParameter,
+    Role,
+    ScheduledRestart,
+    SettingsCopy,
+    Stage,
+)
+from pgctl.model.server.server_state import UNANSWERED
+from pgctl.model.values import addresses, json_values
+
+OURS = "pgctl"
+"""The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
+
+
+@lru_cache(maxsize=32)  # every cycle reads all members, and most of them are as before
+def read_member(name: str, text: str) -> Member:
+    """Reads `members/<name>`. An unusable text gives a member that has only its name."""
+    if text.startswith("postgres"):
+        return _legacy(name, text)
+    return from_mapping(name, json_values.fields(json_values.load(text)))
+
+
+def from_mapping(name: str, document: Mapping[str, object]) -> Member:
+    """Builds a member from its parsed document."""
+    own = json_values.fields(document.get(OURS))
+    problems = json_values.texts(own.get("problems"))
+    return json_values.record(
+        Member,
+        document,
+        name=MemberName(name),
+        conn_url=json_values.text(document.get("conn_url")) or _from_kwargs(document.get("conn_kwargs")),
+        api_url=json_values.text(document.get("api_url")),
+        role=_role(document.get("role")),
+        site=json_values.name(document.get("site")),
+        timeline=json_values.timeline(document.get("timeline")),
+        replication_state=json_values.text(document.get("replication_state")),
+        tags=tags.read(json_values.fields(document.get("tags"))),
+        pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
+        failed_start=_read_failure(own.get("failed_start")),
+        scheduled_restart=read_restart(document.get("scheduled_restart")),
+        checkpoint_pending="checkpoint_after_promote" in document,
+        delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
+        replay_hangs=json_values.flag(own.get("replay_hangs")),
+        recent_events=events.read_list(own.get("deeds")),
+        overrides=json_values.texts(own.get("overrides")),
+        problems=problems,
+        problem_kinds=json_values.texts(own.get("problem_kinds")),
+        # Earlier releases say so only among their problems.
+        unanswered=json_values.flag(own.get("unanswered")) or any(each.startswith(UNANSWERED) for each in problems),
+        warnings=json_values.texts(own.get("warnings")),
+        unready_slots=json_values.texts(own.get("unready_slots")),
+        drained=json_values.flag(own.get("drained")),
+        hazard=json_values.text(own.get("hazard")) or "",
+        backend_crashes=json_values.record(BackendCrashes, json_values.fields(own.get("crashes"))),
+        archive_problems=json_values.texts(own.get("archive")),
+        upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
+        settings_copy=_read_copy(own.get("settings")),
+        kept=json_values.fields(own.get("kept")),
+        fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
+        unit=json_values.text(own.get("unit")) or "",
+    )
+
+
+def write_member(member: Member) -> str:
+    """The document of `member`: compact, absent fields left out."""
+    return json_values.dump(to_mapping(member))
+
+
+def to_mapping(member: Member) -> dict[str, object]:
+    """The plain value of a member's document, in the order in which Patroni writes it."""
+    written: dict[str, object] = {
+        "conn_url": member.conn_url,
+        "api_url": member.api_url,
+        "state": member.state,
+        "role": member.role or None,
+        "site": member.site,
+        "version": member.version,
+        "proxy_url": member.proxy_url,
+        "tags": dict(member.tags.published) or None,
+        "pending_restart": member.pending_restart or None,
+        "pending_restart_reason": write_reasons(member.pending_restart_reason) or None,
+        "xlog_location": member.xlog_location,
+        "receive_lsn": member.receive_lsn,
+        "replay_lsn": member.replay_lsn,
+        "replication_state": member.replication_state,
+        "timeline": member.timeline,
+        "scheduled_restart": write_restart(member.scheduled_restart),
+        "pause": member.pause or None,
+        OURS: _write_ours(member) or None,
+    }
+    written = {key: value for key, value in written.items() if value is not None}
+    if member.checkpoint_pending:
+        written["checkpoint_after_promote"] = False
+    return written
+
+
+def _write_ours(member: Member) -> dict[str, object]:
+    written = {
+        "deeds": [events.to_mapping(event) for event in member.recent_events],
+        "delayed_by": member.delayed_by,
+        "replay_hangs": member.replay_hangs,
+        "overrides": list(member.overrides),
+        "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
+        "problems": list(member.problems),
+        "problem_kinds": list(member.problem_kinds),
+        "unanswered": member.unanswered,
+        "warnings": list(member.warnings),
+        "unready_slots": list(member.unready_slots),
+        "drained": member.drained,
+        "hazard": member.hazard,
+        "crashes": member.backend_crashes._asdict() if member.backend_crashes.times else None,
+        "archive": list(member.archive_problems),
+        "upgrade": member.upgrade._asdict() if member.upgrade else None,
+        "settings": member.settings_copy._asdict() if member.settings_copy else None,
+        "kept": dict(member.kept),
+        "fast_failover_on": member.fast_failover_on,
+        "unit": member.unit,
+    }
+    return {key: value for key, value in written.items() if value}
+
+
+def _read_failure(value: object) -> FailedStart | None:
+    found = json_values.fields(value)
+    changes = read_reasons(found.get("parameters"))
+    return FailedStart(changes, _shown(found.get("reason"))) if changes else None
+
+
+def _write_failure(failure: FailedStart) -> dict[str, object]:
+    return {"parameters": write_reasons(failure.parameters), "reason": failure.reason}
+
+
+def _read_copy(value: object) -> SettingsCopy | None:
+    found = json_values.fields(value)
+    revision, written = json_values.integer(found.get("revision")), json_values.seconds(found.get("written"))
+    return None if revision is None or written is None else SettingsCopy(revision, written)
+
+
+def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
+    """The `scheduled_restart` object; `postmaster_start_time` may be null, the filters are left out when unset."""
+    if restart is None:
+        return None
+    always = ("schedule", "postmaster_start_time")
+    fields = restart._asdict() | {"by": restart.by or None, "stage": restart.stage and restart.stage.value}
+    return {key: value for key, value in fields.items() if key in always or not (value is None or value is False)}
+
+
+def _legacy(name: str, text: str) -> Member:
+    """Reads the old form: a bare connection URL whose `application_name` is the API's URL."""
+    try:
+        parts = urlsplit(text)
+        api_url = dict(parse_qsl(parts.query)).get("application_name")
+    except ValueError:
+        return Member(MemberName(name))
+    conn_url = urlunsplit((parts.scheme, parts.netloc, parts.path, "", ""))
+    return Member(MemberName(name), conn_url=json_values.text(conn_url), api_url=json_values.text(api_url))
+
+
+def _role(value: object) -> str:
+    role = json_values.text(value) or ""
+    return str(Role.PRIMARY) if role == "master" else role
+
+
+def _from_kwargs(value: object) -> str | None:
+    kwargs = json_values.fields(value)
+    host, port = json_values.text(kwargs.get("host")), json_values.integer(kwargs.get("port"))
+    return addresses.postgres_url(host, port or 5432) if host else None
+
+
+def read_reasons(value: object) -> tuple[PendingParameter, ...]:
+    reasons = (
+        PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")), change.get("waits") is True)
+        for name, change in json_values.fields(value).items()
+        if isinstance(change, Mapping)
+    )
+    return tuple(reason.without_secrets() for reason in reasons)
+
+
+def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
+    return {
+        reason.name: {"old_value": reason.old, "new_value": reason.new} | ({"waits": True} if reason.waits else {})
+        for reason in reasons
+    }
+
+
+def _shown(value: object) -> str:
+    return value if isinstance(value, str) else "" if value is None else json_values.dump(value)
+
+
+def read_restart(value: object) -> ScheduledRestart | None:
+    document = json_values.fields(value)
+    schedule = json_values.text(document.get("schedule"))
+    if schedule is None:
+        return None
+    return ScheduledRestart(
+        schedule=schedule,
+        postmaster_start_time=json_values.text(document.get("postmaster_start_time")),
+        role=json_values.text(document.get("role")),
+        postgres_version=json_values.name(document.get("postgres_version")),
+        restart_pending=json_values.flag(document.get("restart_pending")),
+        timeout=json_values.seconds(document.get("timeout")),
+        by=json_values.text(document.get("by")) or "",
+        stage=next((stage for stage in Stage if stage == document.get("stage")), None),
+        second_turn=json_values.flag(document.get("second_turn")),
+    )

@@ -1,0 +1,1 @@
+"""The event history: its events, and the sentences in which people read them."""

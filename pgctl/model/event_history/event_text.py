@@ -1,0 +1,293 @@
+"""The events of the event history as sentences for people. The terminal, the status page and the alerts show them. Pure.
+
+The sentences are chosen when an event is shown, by its kind and the id of its rule. So the events that an earlier release
+stored read like new ones, and the sentence of a rule, which the field `why` often holds, is not shown.
+"""
+
+from collections.abc import Mapping
+from string import Formatter
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pgctl.model.event_history import events, leader_change
+from pgctl.model.event_history.events import STOPS, Event, Journal, Refused
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import Failure
+from pgctl.primitives.units import show_bytes, show_duration, show_moment
+
+
+class Wording(NamedTuple):
+    """The sentences for one kind of event. They name the event's fields in braces.
+
+    The first sentence whose fields are all known is shown: that of the event's rule, or else one of `done`.
+    """
+
+    done: tuple[str, ...]
+    failed: str = ""
+    """What did not work. The error follows it."""
+    by_rule: Mapping[str, str] = MappingProxyType({})
+    """The ids of rules, separated by blanks → a sentence that also says why they act."""
+    noticed: str = ""
+    """The sentence for an event of which only the result was seen."""
+
+
+def _stop(server: str) -> Wording:
+    stopped = f"{server} on {{member}} was stopped"
+    sentences = (f"{stopped} because {{stop_reason}}.", f"{stopped}. Reason: {{why}}.", f"{stopped}.")
+    noticed = "{member} noticed that its server had been shut down."
+    return Wording(sentences, f"{server} on {{member}} could not be stopped", noticed=noticed)
+
+
+_FOUND_FENCED = "{member} noticed that its server was down. Its lease had run out, so the fence had probably stopped it."
+_FOUND_PROMOTED = "{target} noticed that it had become the primary{timeline}. It is not known when and why."
+_TAKEN_BACK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
+
+WORDINGS: Mapping[str, Wording] = {
+    "bootstrap": Wording(("{member} created the cluster.",), "{member} could not create the cluster"),
+    "recorded": Wording(("The event history begins here. The leader is {target}{timeline}.",)),
+    "switchover": Wording(
+        ("The primary moved from {source} to {target}{timeline}.", "The primary moved to {target}{timeline}."),
+        "{target} could not be promoted in a switchover",
+    ),
+    "failover": Wording(
+        (
+            "{target} was promoted{timeline} with the data of {restored_to}, which completed a point-in-time recovery.",
+            "{cause}, so {target} was promoted to primary{timeline}.",
+            "{target} was promoted to primary in place of {source}{timeline}.",
+            "{target} was promoted to primary{timeline}.",
+        ),
+        "{target} could not be promoted in a failover",
+        noticed=_FOUND_PROMOTED,
+    ),
+    "promotion": Wording(
+        ("{target} was promoted to primary{timeline}.",),
+        "{target} could not be promoted",
+        {"race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."},
+        _FOUND_PROMOTED,
+    ),
+    "lead": Wording(
+        ("{target} became the leader in place of {source}{timeline}.", "{target} became the leader{timeline}."),
+        by_rule={
+            _TAKEN_BACK: "{target} stayed the leader, and took its leader lock again with a new lease.",
+            "backup.10": "{target} became the leader, in order to recover the backup that was restored there.",
+        },
+    ),
+    "demotion": _stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
+    "unfulfilled": Wording(
+        (
+            "The request to make {target} the leader was not carried out, because {why}.",
+            "The request for another leader was not carried out, because {why}.",
+            "The request for another leader was not carried out.",
+        ),
+        by_rule={"lame.90 paused.15": "The switchover was cancelled so that no data would be lost. Reason: {why}."},
+    ),
+    "cancelled": Wording(("{request} was cancelled by {ended_by}.", "{request} was cancelled.")),
+    "replaced": Wording(("{request} was replaced by a request from {ended_by}.", "{request} was replaced by a later one.")),
+    "dropped": Wording(("{request} was dropped, because {why}.", "{request} was dropped.")),
+    "timeline": Wording(("{member} changed to a new timeline{number}, {why}.", "{member} changed to a new timeline.")),
+    "start": Wording(
+        ("The server on {member} was started.",),
+        "The server on {member} could not be started",
+        {
+            "lame.90 lame.60": "The server on {member} {outage} and was restarted.",
+            "cut.16": "The server on {member} {outage} and was restarted, in failsafe mode.",
+            "down.70 lame.50 resting.85": "The server on {member} was started as a standby.",
+            "down.55": "The server on {member} was started to find out whether its data has diverged from the leader's.",
+            "down.67": "The server on {member} was started as a standby, with the backup that was restored there.",
+            "cut.50": "The server on {member} was started read-only, because its agent could not reach the DCS.",
+            "restored.70": "The server on {member} was started read-only, with the data of its recovery target.",
+        },
+    ),
+    "stop": _stop("The server"),
+    "restart": Wording(
+        ("The server on {member} was {restarted}.",),
+        "The server on {member} could not be restarted",
+        {
+            "follow.70 standby_lead.80": "The server on {member} was restarted, because it could not replay more WAL "
+            "without a setting that was raised on the primary."
+        },
+    ),
+    "clone": Wording(("{member} was cloned from {source}.", "{member} was cloned."), "{member} could not be cloned"),
+    "rewind": Wording(
+        ("The data of {member} had diverged from that of {source}, and was rewound.", "The data of {member} was rewound."),
+        "The data of {member} could not be rewound",
+    ),
+    "reinitialize": Wording(
+        ("The data of {member} was replaced by a clone of {source}.", "The data of {member} was replaced by a new clone."),
+        "{member} could not be reinitialized",
+        {
+            "down.60 follow.50 standby_lead.45": "The data of {member} could not be used any more, and was replaced by a "
+            "new clone. Reason: {why}.",
+            "upgrade.70": "The data of {member} was replaced by a clone with the cluster's new major version.",
+        },
+    ),
+    "recover": Wording(
+        ("The data of {member} was recovered from the archive.",),
+        "The data of {member} could not be recovered",
+        {"backup.40 lead.82 restored.30": "The data of {member} was restored from a backup and recovered {why}."},
+    ),
+    "upgrade": Wording(
+        ("The cluster moved {why}, with {target} as the primary.", "The cluster moved to another major version."),
+        "The server on {member} could not be upgraded",
+    ),
+    "pause": Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
+    "resume": Wording(("Maintenance mode was turned off.",)),
+    "drain": Wording(("The drain of {target} began, which takes it out of service.", "A drain began.")),
+    "undrain": Wording(("The drain of {target} was ended.", "A drain was ended.")),
+    "settings": Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
+    "agent": Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
+    "joined": Wording(("{member} joined the cluster.",)),
+    "gone": Wording(("{member} left the cluster, or its agent stopped reporting.",)),
+}
+"""Every kind of event, by the value of its field `what`."""
+
+_OF_LATER_RELEASE = Wording(
+    ("{member} reported this event. Reason: {why}.", "{member} reported this event."), "{member} reported a failure"
+)
+
+
+def describe(journal: Journal, event: Event) -> str:
+    """Returns what happened and why, what it cost, and who requested it."""
+    sentences = (
+        _what_happened(journal, event),
+        _downtime(event),
+        _loss(event),
+        *side_effects(event),
+        _requester(event),
+    )
+    return " ".join(filter(None, sentences))
+
+
+def of_failover(journal: Journal, event: Event) -> str:
+    """Returns how the alert of a failover begins."""
+    former = f" from {event.source}" if event.source else ""
+    return f"failover{former} to {event.target or event.member} at {show_time(event)}. {describe(journal, event)}"
+
+
+def document(journal: Journal, event: Event) -> dict[str, object]:
+    """Returns the event for programs and for the status page: its stored fields, and its sentences as `text`."""
+    return events.to_mapping(event) | {"text": describe(journal, event)}
+
+
+def show_time(event: Event) -> str:
+    """Returns the time of the event in UTC, or as it is stored if it cannot be read."""
+    time = leader_change.time_of(event)
+    return show_moment(time) if time.year > 1 else event.at
+
+
+def side_effects(event: Event) -> list[str]:
+    """Returns what an agent did to clients, so that a stop or a promotion would be quick."""
+    sentences = []
+    if event.poolers:
+        sentences.append(f"Before the stop, the poolers were asked to hold their clients ({event.poolers}).")
+    if event.disconnected:
+        sentences.append(f"To avoid a delay, {event.member} disconnected {event.disconnected}.")
+    return sentences
+
+
+def _what_happened(journal: Journal, event: Event) -> str:
+    wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
+    fields = _fields(journal, event)
+    if event.failed:
+        error, _, hint = Failure.parse(event.failed)
+        attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(fields)
+        return f"{attempt}: {error.removesuffix('.')}. {hint}".rstrip()
+    of_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
+    done = (wording.noticed,) if event.noticed and wording.noticed else wording.done
+    usable = (sentence for sentence in (*of_rule, *done) if _has_fields(sentence, fields))
+    return next(usable).format_map(fields)
+
+
+def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
+    """Returns the values that a sentence may name. None means unknown, and rules the sentence out."""
+    target = event.target or event.member or "a member"
+    starts = event.crashed or event.what == "restart"
+    previous = leader_change.previous_event(journal, event.member, event) if starts else None
+    was_stopped = previous is not None and previous.what in STOPS and not previous.failed
+    return {
+        "member": event.member or target,
+        "source": event.source if event.source not in ("", target) else None,
+        "target": (event.target or None) if event.what == "unfulfilled" else target,
+        "timeline": f" (timeline {event.timeline})" if event.timeline else "",
+        "number": f" ({event.timeline})" if event.timeline else "",
+        "why": event.why.removesuffix(".") or None,
+        "restored_to": event.restored_to or None,
+        "request": _ended_request(event),
+        "ended_by": "the leader's agent as it shut down"
+        if event.ended_by == events.BY_AGENT_EXIT
+        else event.ended_by or None,
+        "stop_reason": leader_change.stop_reason(event),
+        "cause": _failover_cause(journal, event),
+        "outage": "crashed" if event.crashed and not was_stopped else "was down",
+        "restarted": "started again" if was_stopped else "restarted",
+    }
+
+
+def _ended_request(event: Event) -> str:
+    """Returns the request that was not carried out, as the beginning of a sentence."""
+    if not event.request:  # the leader of an earlier release does not keep the field
+        return "A request"
+    due, _ = json_values.timestamp(event.scheduled_at)
+    when = f" at {show_moment(due)}" if due else ""
+    if event.request in events.LEADER_CHANGES:
+        return f"The request for a {event.request}{f' to {event.target}' if event.target else ''}{when}"
+    return f"The request to {event.request} {event.member}{when}"
+
+
+def _failover_cause(journal: Journal, event: Event) -> str | None:
+    """Returns what led to an automatic failover, as the beginning of a sentence."""
+    if event.what != "failover" or event.by or event.request:
+        return None
+    cause = leader_change.cause(journal, event)
+    begins_with_name = bool(event.source) and cause.startswith(event.source)
+    return cause if begins_with_name else cause[:1].upper() + cause[1:]
+
+
+def _has_fields(sentence: str, fields: Mapping[str, str | None]) -> bool:
+    return all(fields[name] is not None for _, name, _, _ in Formatter().parse(sentence) if name)
+
+
+def _requester(event: Event) -> str | None:
+    if event.by and event.what in events.ENDED_REQUESTS:
+        return f"It had been made by {event.by}."
+    if event.by == events.BY_AGENT_EXIT:
+        return "The leader's agent requested this because it was shutting down."
+    if event.by:
+        return f"Requested by {event.by}."
+    has_author = event.what in ("settings", "pause", "resume") or (event.request and event.what in events.LEADER_CHANGES)
+    return "It is not known who requested this." if has_author else None
+
+
+def _downtime(event: Event) -> str | None:
+    """Returns how long writes paused. Only a change of primary says that this is unknown."""
+    if event.refused is not None and event.refused.is_known:
+        return f"Writes paused for {_span(event.refused)}."
+    interrupts = event.what in leader_change.INTERRUPTS_WRITES and not event.failed
+    return "It is not known how long writes paused." if interrupts else None
+
+
+def _span(refused: Refused) -> str:
+    least = show_duration(refused.least)
+    if refused.most is None:
+        return f"at least {least}"
+    most = show_duration(refused.most)
+    return f"about {least}" if least == most else f"{least} to {most}"
+
+
+def _loss(event: Event) -> str | None:
+    """Returns what was lost. A failover always says so, and any other event only if WAL was given up."""
+    lost = event.lost
+    if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
+        # They need not be the cluster's commits. If they were, the event of the failover says so.
+        return f"That gave up {lost} that the leader does not have."
+    if lost is None and (event.what != "failover" or event.failed or event.restored_to):
+        return None
+    if lost is None and event.synchronous:
+        return "All acknowledged commits were kept."
+    if lost is None or (not lost.size and lost.commits is None):
+        return "It is not known whether commits were lost."
+    if not lost.size:
+        return "No data was lost."
+    if lost.commits == 0:
+        return f"Only uncommitted work was lost ({show_bytes(lost.size)} of WAL)."
+    return f"The cluster lost {lost}" + (", but kept all synchronous commits." if event.synchronous else ".")

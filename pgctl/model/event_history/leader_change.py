@@ -1,0 +1,145 @@
+"""The cause of a change of leader, its write downtime and what it lost, as the cells of `pgctl history` show them. Pure."""
+
+from datetime import UTC, datetime
+
+from pgctl.model.event_history.events import (
+    AFTER_LEASE,
+    AT_AGENT_EXIT,
+    BY_AGENT_EXIT,
+    ENDED_REQUESTS,
+    LEADER_CHANGES,
+    STOPS,
+    Event,
+    Journal,
+    Refused,
+)
+from pgctl.model.values.json_values import timestamp
+from pgctl.primitives.units import show_bytes, show_duration
+
+INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
+UNKNOWN = "unknown"
+DRIFT = 2.0
+"""Seconds by which two hosts' clocks may differ before their times are not compared any more."""
+_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent", "lead"}
+
+_STOP_REASONS = {
+    "follow.10 restored.10": "it accepted writes while another member was the leader",
+    "upgrade.10": "the cluster continued with another major version",
+    "alien.05": "it accepted writes with the data of another cluster",
+    "lead.05": "the cluster at the other site was promoted",
+    "job.52": "a switchover to the cluster at the other site was requested",
+    "lead.07 race.13": "its agent could not acquire the leader lock",
+    "lead.20": "its agent could not renew the leader lock in the DCS in time",
+    "cut.20": "its agent could not reach the DCS to renew the leader lock",
+    AT_AGENT_EXIT: "its agent was shutting down",
+    "lead.15": "the required watchdog could not be used ({why})",
+    "lead.25 lead.27 follow.16 standby_lead.27": "it no longer served clients ({why})",
+    "lead.28 job.24": "it had crashed, and a failover was quicker than its recovery",
+    "lead.30": "it did not answer, or did not start in time",
+    "follow.15 standby_lead.30": "it did not answer",
+    "lame.03": "its data might have been stale",
+    "race.15": "another member had been promoted meanwhile",
+    "race.17 standby_lead.20": "the cluster became a standby cluster",
+    "lead.70 paused.60 cut.11": "another member was asked to take over",
+    "lead.55": "the cluster was moving {why}",
+    "upgrade.07": "it needed a new timeline to follow the upgraded primary",
+}
+"""The ids of the rules that stop a server → why they do, to follow "because". `{why}` is that field of the event."""
+STOP_REASONS = {rule: reason for rules, reason in _STOP_REASONS.items() for rule in rules.split()}
+
+
+def time_of(event: Event) -> datetime:
+    """Returns the time of the event. An unreadable time is the earliest."""
+    return timestamp(event.at)[0] or datetime.min.replace(tzinfo=UTC)
+
+
+def previous_event(journal: Journal, member: str, event: Event) -> Event | None:
+    """Returns what that member last did before the event."""
+    own = (each for each in journal.events if each.member == member and each.what not in _NO_CAUSE)
+    return max((each for each in own if time_of(each) < time_of(event)), key=time_of, default=None)
+
+
+def stop_reason(stop: Event) -> str | None:
+    """Returns why an agent stopped its server, or None if the event names no rule that this release knows."""
+    reason = STOP_REASONS.get(stop.rule)
+    return reason.format(why=stop.why) if reason else None
+
+
+def probably_lost(member: str) -> str:
+    """Returns the cause of a failover whose former leader fell silent without closing its connections."""
+    return f"{member} stopped reporting (its host was probably lost)"
+
+
+def _own_account(journal: Journal, failover: Event) -> str | None:
+    """Returns how the former leader says that its time as the primary ended. What it did after that is no cause."""
+    former = failover.source
+    promoted_at = time_of(failover)
+    own = sorted((each for each in journal.events if each.member == former and not each.failed), key=time_of)
+    longest = failover.refused.most if failover.refused else None
+    stop = None
+    for each in own:
+        before = (promoted_at - time_of(each)).total_seconds()
+        leads_again = each.what in LEADER_CHANGES or each.refused is not None
+        if leads_again and before < 0:
+            break
+        if leads_again:
+            stop = None
+        elif stop is None and each.what in STOPS and (before >= 0 or each.rule == AFTER_LEASE):
+            commits_followed = longest is not None and before > longest + DRIFT
+            stop = None if commits_followed else each
+    if stop is None:
+        return None
+    if stop.rule == AFTER_LEASE:
+        return f"{former}'s agent did not renew its lease in the DCS in time"
+    reason = stop_reason(stop) or stop.why
+    return f"the server on {former} was stopped" + (f" because {reason}" if reason else "")
+
+
+def cause(journal: Journal, event: Event) -> str:
+    """Returns who requested the change, or else what led to a failover. The text is empty if neither is known.
+
+    The former leader's own report counts first, because it knows best why it stopped. The field `why` of a promotion is
+    about the election, and so is no cause.
+    """
+    if event.restored_to:
+        return f"point-in-time recovery to {event.restored_to}{f', requested by {event.by}' if event.by else ''}"
+    if event.by == BY_AGENT_EXIT:
+        return "the leader's agent was shutting down"
+    if event.by:
+        return f"requested by {event.by}"
+    if event.request:
+        return "on request"
+    if event.what != "failover" or event.noticed:
+        return event.why if event.what == "upgrade" else ""
+    stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
+    seen = probably_lost(event.source) if stated_as_fact else event.cause
+    return _own_account(journal, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
+
+
+def downtime(refused: Refused | None) -> str:
+    """Returns the write downtime in short: `0.4s`, `18s to 19s` or `15s or more`."""
+    if refused is None or not refused.is_known:
+        return UNKNOWN
+    if refused.most is None:
+        return f"{show_duration(refused.least, compact=True)} or more"
+    least = show_duration(refused.least, compact=True)
+    most = show_duration(refused.most, compact=True)
+    return least if least == most else f"{least} to {most}"
+
+
+def loss(event: Event) -> str:
+    """Returns what was lost, in short.
+
+    A session may commit without waiting for a standby. So WAL that a synchronous failover left behind is named, and counts
+    as uncommitted only once it is known to have no commit.
+    """
+    lost = event.lost
+    if lost is None:
+        if event.what == "switchover" or event.standby_cluster:
+            return "nothing"
+        return "nothing (all acknowledged commits kept)" if event.synchronous else UNKNOWN
+    if not lost.size:
+        return UNKNOWN if lost.commits is None else "nothing"
+    if lost.commits == 0:
+        return f"only uncommitted work ({show_bytes(lost.size)} of WAL)"
+    return f"{lost}; all synchronous commits kept" if event.synchronous else str(lost)

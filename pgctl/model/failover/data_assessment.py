@@ -1,0 +1,80 @@
+"""The assessment of a member's data, from the DCS and from what members publish. Pure.
+
+A member knows more of its own data than it publishes: `ha.replication.own_data` adds that.
+"""
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl.model.members.member import slot_name
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives.units import show_bytes
+
+
+class DataState(StrEnum):
+    CURRENT = "current"
+    BEHIND = "behind"  # it has yet to receive some of the cluster's WAL
+    STALE = "stale"  # it lacks WAL that it once had, as after a snapshot was put back
+    DIVERGED = "diverged"  # it has WAL that the cluster's history lacks
+    FOREIGN = "foreign"  # it is another cluster's, or of another major version
+    RESTORED = "restored"  # it comes from a backup, and is older on purpose
+    UNKNOWN = "unknown"
+
+
+class Assessment(NamedTuple):
+    """`evidence` follows the member's name in a sentence. `lag` and `on_old_timeline` are set in every state."""
+
+    state: DataState
+    evidence: str = ""
+    lag: int = 0
+    """Bytes behind the leader's last known position."""
+    on_old_timeline: bool = False
+
+
+def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
+    """The assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
+    written = (leader.lsn if leader else 0) or cluster.status.optime
+    lag = lsns.lag(written, received(member, leader)) if not member.reachable or member.lacks(written) else 0
+    timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
+    # In a standby cluster no member is promoted: timelines are the remote primary's.
+    old = member.timeline is not None and member.timeline < timeline and cluster.settings.standby_cluster is None
+    if is_foreign(cluster, member.identifier):
+        state, evidence = DataState.FOREIGN, "has data of another cluster, or of another major version"
+    elif member.restored_to:
+        state, evidence = DataState.RESTORED, f"has the data of {member.restored_to}"
+    elif old:
+        state, evidence = DataState.BEHIND, f"is on timeline {member.timeline}, and the cluster on {timeline}"
+    elif not member.reachable:
+        state, evidence = DataState.UNKNOWN, "has not reported its WAL position"
+    elif lost := lost_wal(cluster, member):
+        state, evidence = DataState.STALE, f"lacks {show_bytes(lost)} of WAL that it had confirmed, or still replays it"
+    elif lag:
+        state, evidence = DataState.BEHIND, f"is {show_bytes(lag)} behind"
+    else:
+        state, evidence = DataState.CURRENT, ""
+    return Assessment(state, evidence, lag, old)
+
+
+def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
+    """Whether data with this system identifier is known not to be the cluster's."""
+    known = cluster.known_identifier
+    return bool(known and identifier) and known != identifier
+
+
+def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
+    """How far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
+    senders = leader.senders_to(member.name) if leader else ()
+    return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
+
+
+def lost_wal(cluster: Cluster, member: PeerStatus) -> int:
+    """Bytes that a synchronous standby had confirmed to the last leader, and no longer has.
+
+    Only once that leader is gone: until then the DCS may simply be more recent than the member's answer.
+    """
+    if cluster.leader is not None or not cluster.synchronous or not cluster.sync.is_standby(member.name):
+        return 0
+    return member.lacks(cluster.status.slots.get(slot_name(member.name), 0))

@@ -1,0 +1,445 @@
+"""Decides which members may become the primary, and which goes first. Pure, over the DCS and what members publish.
+
+A switchover and its dry run ask `blocker` and `rank`. What they amount to in an automatic failover is in `failover_outcome`.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.failover import data_assessment, hazards, sync_candidate, sync_eligibility
+from pgctl.model.failover.data_assessment import Assessment, DataState
+from pgctl.model.members import states
+from pgctl.model.members.member import Member, MemberName, State
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal import replay
+from pgctl.primitives.units import show_bytes
+
+CATCH_UP_WITHIN = 8.0
+"""A leader waits so many seconds for a candidate that is catching up, before it refuses a request."""
+
+
+class Election(NamedTuple):
+    """This is the choice of the next leader. It follows a `request`, or without one it is an automatic failover."""
+
+    cluster: Cluster
+    request: FailoverRequest | None = None
+    leader: PeerStatus | None = None
+    """This is the status of the member that holds the leader lock."""
+    planned: bool = False
+    """The former leader has just stopped for a switchover, which must lose nothing."""
+    failsafe_void: bool = False
+    """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
+    promises_over: bool = False
+    """The election is held after the promises of failsafe mode have ended."""
+    made_synchronous: bool = False
+    """The election is held after the leader has made the candidate a synchronous standby."""
+    former_leader: str | None = None
+    """This member was the leader before. It is None if that is the member that holds the election."""
+    seen_leader: str | None = None
+    """This is the last leader that the holder of the election has seen at work."""
+    kept_voters: tuple[str, ...] = ()
+    """The votes of these members take the place of `/sync` in an emptied DCS."""
+    sources: tuple[PeerStatus, ...] = ()
+    """These standbys may not be promoted, but a candidate can fetch their WAL. `failover_outcome` finds them."""
+
+
+class Reason(Enum):
+    """These are the reasons why a member cannot become the primary."""
+
+    UNREACHABLE = auto()
+    WRONG_DATA = auto()
+    WITHDRAWN = auto()
+    NOFAILOVER = auto()
+    WATCHDOG = auto()
+    REPLAY_HANGS = auto()
+    PARTITIONED = auto()
+    PROMISED = auto()
+    NOT_SYNCHRONOUS = auto()
+    NO_LOGIN = auto()
+    IS_PRIMARY = auto()
+    NOT_IN_FAILSAFE = auto()
+    STALE = auto()
+    LAG = auto()
+    TIMELINE = auto()
+    NOT_STREAMING = auto()
+    SLOT_NOT_READY = auto()
+    HAZARD = auto()
+    NO_STANDBY = auto()
+
+
+_CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
+_LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
+_TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
+
+_ONLY_ITS_PROMOTION = {Reason.NOFAILOVER, Reason.WATCHDOG, Reason.REPLAY_HANGS, Reason.NOT_IN_FAILSAFE, Reason.PARTITIONED}
+
+
+class Assume(Enum):
+    """A caller takes this for granted when it asks about a member. Each value holds the reasons that do not count then."""
+
+    NOTHING = frozenset[Reason]()
+    ANSWERS = frozenset({Reason.UNREACHABLE})
+    CATCHES_UP = frozenset(_CATCHING_UP)
+    """The primary keeps running for a moment, as after a restart or a burst of writes."""
+    RETURNS = frozenset({*_CATCHING_UP, Reason.UNREACHABLE})
+    """The member catches up, although it is unreachable now or was not asked."""
+    ENOUGH_WAL = frozenset(_LESS_WAL)
+    """The caller compares the WAL itself."""
+    FETCHES = frozenset({*_LESS_WAL, Reason.TIMELINE, Reason.NOT_IN_FAILSAFE})
+    """The member gets the WAL of another standby."""
+    ANY_DATA = frozenset({Reason.UNREACHABLE, Reason.IS_PRIMARY, Reason.TIMELINE})
+    """The member's data is accepted as it is, whether its server runs or not."""
+    RECOVERS = frozenset(_TEMPORARY)
+    """Every blocker has ended that can end while there is no leader."""
+    STAYS_STANDBY = frozenset(_TEMPORARY | _ONLY_ITS_PROMOTION)
+    """Only the member's WAL is wanted, and not its promotion."""
+
+
+class Blocker(NamedTuple):
+    """This keeps a member from becoming the primary. `text` follows the member's name in a sentence."""
+
+    reason: Reason
+    text: str
+
+    @property
+    def lacks_wal(self) -> bool:
+        """The member is kept out because it may lack commits."""
+        return self.reason in {*_LESS_WAL, Reason.TIMELINE}
+
+
+def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
+    """Returns the first reason why that member cannot become the primary, or None if it is eligible."""
+    data = data_assessment.judge(election.cluster, member, election.leader)
+    blockers = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
+    return next((each for each in blockers if each.reason not in assume.value), None)
+
+
+def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
+    """Returns whether that member is eligible, or may become so without a leader. A wait for any other would never end."""
+    return blocker(election, member, Assume.RECOVERS) is None
+
+
+def only_a_source(election: Election, member: PeerStatus) -> bool:
+    """Returns whether that member may not be promoted, although its WAL is sound."""
+    return blocker(election, member, Assume.STAYS_STANDBY) is None and not worth_waiting_for(election, member)
+
+
+def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
+    """Returns the member's rank. The member with the highest one goes first.
+
+    Its WAL counts first, then that it has no hazard, then its logical slots, then how soon it would accept writes, and last
+    its site and its failover_priority.
+    """
+    cluster = election.cluster
+    # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
+    timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
+    wal = (timeline, _stands_in(cluster, member), data_assessment.received(member, election.leader))
+    readiness = (not member.hazard, -len(member.unready_slots), -replay.steps(member.lsn, member.replayed))
+    # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
+    preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
+    # A leader that stops on request sends the rest of its WAL to every candidate.
+    gets_all_wal = election.request is not None and _is_led(election, member)
+    return (*readiness, *wal, *preference) if gets_all_wal else (*wal, *readiness, *preference)
+
+
+def _preference(cluster: Cluster, member: PeerStatus) -> tuple[int, int]:
+    """Returns whether the member is in the primary's site, and its failover_priority, in the order in which they count."""
+    home = cluster.status.current_site
+    is_local = home is not None and cluster.site_of(member.name) == home
+    priority = member.tags.failover_priority
+    return (is_local, priority) if cluster.settings.site_before_priority else (priority, is_local)
+
+
+def _stands_in(cluster: Cluster, member: PeerStatus) -> bool:
+    """Returns whether the member goes before a synchronous standby that has a hazard, even if that one has more WAL.
+
+    It may do so if `/sync` says that both have every commit.
+    """
+    sync = cluster.sync
+    has_every_commit = cluster.synchronous and not sync.quorum and not cluster.local_commits and sync.is_standby(member.name)
+    if member.hazard or not has_every_commit:
+        return False
+    return any(other.hazard and sync.is_standby(other.name) for other in cluster.members)
+
+
+def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
+    """Returns the members that the election is about, best first: the request's candidate, or else all but the leader."""
+    named = election.request.candidate if election.request else None
+    others = (member for member in members if member.name != election.cluster.leader_name)
+    by_name = sorted((member for member in others if not named or member.name == named), key=lambda member: member.name)
+    return tuple(sorted(by_name, key=lambda member: rank(election, member), reverse=True))
+
+
+def eligible(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+    """Returns the names of the members that could take over now, best first."""
+    if Reason.NOT_SYNCHRONOUS not in assume.value and _missing_quorum(election, members):
+        return ()
+    return tuple(member.name for member in ranked(election, members) if blocker(election, member, assume) is None)
+
+
+def explain(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+    """Returns a sentence for each member that could not take over, or one sentence for all of them."""
+    if missing := _missing_quorum(election, members):
+        return (missing.text,)
+    blockers = ((member.name, blocker(election, member, assume)) for member in ranked(election, members))
+    return tuple(f"{name} {each.text}" for name, each in blockers if each is not None)
+
+
+def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
+    """Returns a blocker if, with quorum commit, too few standbys answer to prove that one of them has every commit."""
+    sync = election.cluster.sync
+    needs_votes = election.cluster.synchronous and sync.quorum > 0
+    if not needs_votes or election.made_synchronous or _accepts_losses(election):
+        return None
+    voters = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
+    text = f"only {voters} of the {sync.quorum + 1} quorum standbys that are needed can be reached"
+    return None if voters > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
+
+
+def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
+    """Returns the election as the leader would hold it, for a caller that has asked the members."""
+    leader = statuses.get(cluster.leader_name or "")
+    leader_agent_is_gone = leader is not None and not leader.state
+    if leader_agent_is_gone and request is not None and not request.switchover:
+        # The request outlasts the leader's lease, so the election will be held without a leader.
+        cluster = cluster._replace(leader=None)
+        leader = None
+    # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
+    return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
+
+
+def after_waiting(election: Election) -> Election:
+    """Returns the election as it will be if the leader waits for its candidate, and serves meanwhile.
+
+    A promise of failsafe mode is awaited only by an agent that ends. Any other request can simply be repeated.
+    """
+    request = election.request
+    return election._replace(
+        made_synchronous=sync_candidate.expected(election.cluster, request),
+        promises_over=election.promises_over or (request is not None and request.by == BY_AGENT_EXIT),
+    )
+
+
+def led_by(cluster: Cluster, name: str) -> Cluster:
+    """Returns the cluster as if that member held the leader lock."""
+    return cluster._replace(leader=Leader(MemberName(name), Revision(0)))
+
+
+def with_failsafe_leader(cluster: Cluster, statuses: Iterable[PeerStatus]) -> Cluster:
+    """Returns the cluster with the leader whose lock has expired, if one answers that it continues in failsafe mode."""
+    leader = next((status for status in statuses if status.primary and status.failsafe), None)
+    return led_by(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
+
+
+def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
+    """Returns the answers of all members except the leader. A member that gave none counts as unreachable."""
+    others = (member.name for member in cluster.members if member.name != cluster.leader_name)
+    return tuple(statuses.get(name) or PeerStatus(name, False) for name in others)
+
+
+def stored_status(member: Member) -> PeerStatus:
+    """Returns a member's status as far as its key in the DCS shows it, for callers that do not ask the member."""
+    return PeerStatus(
+        member.name,
+        reachable=member.state in (State.RUNNING, State.RESTORED),
+        role=member.role,
+        state=member.state,
+        primary=membership.is_leading(member),
+        lsn=member.xlog_location,
+        replayed=member.replay_lsn,
+        replay_hangs=member.replay_hangs,
+        timeline=member.timeline,
+        tags=member.tags,
+        unready_slots=member.unready_slots,
+        hazard=member.hazard,
+        live=False,
+        problem=f"its server {states.predicate(member.state)}",
+    )
+
+
+def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields what keeps a member out, however much WAL it has."""
+    cluster = election.cluster
+    recovery_target = election.request.restored_to if election.request else ""
+    if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
+        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
+    elif not member.reachable:
+        yield Blocker(Reason.UNREACHABLE, member.why_unreachable)
+    if recovery_target:
+        # Restored data carries the tag nofailover, which only prevents an automatic failover to it.
+        if member.restored_to != recovery_target:
+            yield Blocker(Reason.WRONG_DATA, f"does not have the data of {recovery_target}")
+    elif data.state in (DataState.FOREIGN, DataState.RESTORED):
+        yield Blocker(Reason.WRONG_DATA, data.evidence)
+    elif member.withdrawn:
+        yield Blocker(Reason.WITHDRAWN, member.withdrawn)
+    elif member.tags.nofailover:
+        yield Blocker(Reason.NOFAILOVER, cluster.why_tagged(member.name, "nofailover"))
+    if member.watchdog_failed:
+        yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
+    if member.replay_hangs and not _accepts_losses(election):
+        yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
+    if member.dcs_unseen_for > cluster.settings.ttl:
+        yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
+    if (leader := _leader_in_failsafe_mode(election)) is not None:
+        yield from _of_failsafe_handover(election, leader, member)
+    elif member.failsafe and not election.promises_over:
+        yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
+    if member.primary:
+        yield Blocker(Reason.IS_PRIMARY, "is not a standby")
+    if cluster.failsafe_members and member.name not in cluster.failsafe_members and not election.failsafe_void:
+        yield Blocker(
+            Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
+        )
+
+
+def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
+    """Returns the leader if it is asked to hand over while it lacks the DCS (`ha.failover.failsafe_handover`)."""
+    leader = election.leader
+    return leader if election.request is not None and leader is not None and leader.failsafe else None
+
+
+def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields what keeps that leader from handing over to the member. Without the DCS it cannot follow the new primary."""
+    cluster = election.cluster
+    if not leader.knows_failsafe_handover or not member.knows_failsafe_handover:
+        text = f"has promised {leader.name} not to take over in failsafe mode, which ends only when that agent is stopped"
+        yield Blocker(Reason.PROMISED, text)
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    others = (each for each in cluster.members if each.name not in (leader.name, member.name))
+    has_standby = any(
+        each.state == State.RUNNING and sync_eligibility.may_confirm(cluster, each, member.name) for each in others
+    )
+    if is_strict and not has_standby and not _accepts_losses(election):
+        yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
+
+
+def _of_replication(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields what could lose commits, or keep the new primary from accepting them."""
+    if election.request is not None and election.request.restored_to:
+        return
+    if not _accepts_losses(election):
+        yield from _of_commits(election, member, data)
+    allowed_lag = _allowed_lag(election, member)
+    if allowed_lag is not None and data.lag > allowed_lag:
+        limit = "more than maximum_lag_on_failover" if allowed_lag else "and no WAL may be lost"
+        yield Blocker(Reason.LAG, f"is {show_bytes(data.lag)} behind, {limit}")
+    yield from _of_timeline(election, member, data)
+    if (primary := _switching_primary(election)) is not None:
+        yield from _of_streaming(election.cluster, primary, member)
+
+
+def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields the blockers that only a manual failover overrides."""
+    cluster = election.cluster
+    settings = cluster.settings
+    is_vouched_for = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
+    counts_as_listed = is_vouched_for or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
+    # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
+    must_be_listed = _is_led(election, member) or settings.synchronous_mode is SyncMode.ON
+    if cluster.synchronous and must_be_listed and not counts_as_listed:
+        is_ruled_out = not sync_eligibility.site_allows(cluster, member.name)
+        because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_ruled_out else ""
+        yield Blocker(Reason.NOT_SYNCHRONOUS, f"is not synchronous{because}")
+    stored = cluster.member(member.name)
+    is_strict = settings.synchronous and settings.synchronous_mode_strict
+    if is_strict and stored is not None and stored.unanswered:
+        yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
+    if data.state is DataState.STALE:
+        yield Blocker(Reason.STALE, data.evidence)
+
+
+def _of_timeline(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields a blocker if the member is on an old timeline, or on an unknown one."""
+    settings = election.cluster.settings
+    # A manual failover may give up a whole timeline, if its only host is lost.
+    may_give_up_timeline = _accepts_losses(election) and not _is_led(election, member) and not settings.check_timeline
+    if data.on_old_timeline and not may_give_up_timeline:
+        yield Blocker(Reason.TIMELINE, data.evidence)
+    timeline_is_unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
+    if timeline_is_unknown and settings.check_timeline and election.request is None:
+        yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
+
+
+def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields what a promotion would harm. Only a leader that could stay refuses for that: otherwise writes matter more."""
+    request = election.request
+    if request is None or not request.switchover or not _is_led(election, member):
+        return
+    if member.hazard and not request.allow_hazard:
+        hazard = hazards.of_promotion(election.cluster, member, election.leader)
+        yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
+    if member.unready_slots and not request.allow_slot_loss:
+        names = ", ".join(member.unready_slots)
+        text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
+        yield Blocker(Reason.SLOT_NOT_READY, text)
+    if lack := sync_eligibility.lack_by_site(election.cluster, member.name):
+        yield Blocker(Reason.NO_STANDBY, lack)
+
+
+def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
+    """Returns the bytes by which the member may be behind the leader's last known position, or None for any number."""
+    cluster = election.cluster
+    sync = cluster.sync
+    is_requested = election.request is not None
+    if is_requested and _is_led(election, member):
+        return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
+    if is_requested or election.planned:
+        return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
+    # What a member with every synchronous commit lacks was never acknowledged, unless some commits do not wait.
+    has_synchronous_commits = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
+    has_every_commit = sync.leads(member.name) or (has_synchronous_commits and not cluster.local_commits)
+    return None if cluster.synchronous and has_every_commit else cluster.settings.maximum_lag_on_failover
+
+
+def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
+    """Returns whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
+
+    `/sync` says of each standby that it has them if no votes are needed (`ha.sync.planner`). The source's position must be
+    the end of its WAL, and be read after the leader was gone. Positions on different timelines say nothing.
+    """
+    cluster = election.cluster
+    if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
+        return False
+    synchronous = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
+    complete = (source for source in synchronous if not data_assessment.lost_wal(cluster, source))
+    return any(source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in complete)
+
+
+def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields a blocker if the member does not stream. A primary that stops sends its last WAL only to connected standbys."""
+    stored = cluster.member(member.name)
+    if member.state in (State.STOPPING, State.RESTARTING):
+        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
+    if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
+        return
+    if leader.senders is None:
+        # The primary cannot be asked, so the standby's word does until the final positions are compared.
+        is_connected = membership.is_streaming(stored)
+    else:
+        is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
+    if not is_connected:
+        yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
+
+
+def _switching_primary(election: Election) -> PeerStatus | None:
+    """Returns the primary that is asked for a switchover, if any. It still runs, so it can wait for a standby."""
+    leader = election.leader
+    is_switchover = election.request is not None and election.request.switchover
+    return leader if is_switchover and leader is not None and leader.primary else None
+
+
+def _is_led(election: Election, member: PeerStatus) -> bool:
+    """Returns whether another member holds the leader lock, and would release it for this one."""
+    return election.cluster.leader_name not in (None, member.name)
+
+
+def _accepts_losses(election: Election) -> bool:
+    """Returns whether an operator has requested a failover, which may lose commits."""
+    return election.request is not None and not election.request.switchover

@@ -1,0 +1,230 @@
+"""Every reason to refuse a switchover or failover, in the order in which Patroni checks them too. Pure.
+
+`text` and `status` are those of the REST API; `hint` says more, in whole sentences. Nothing here asks a member: the caller
+gives what the members answered.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+
+from pgctl.model.failover import election, hazards, request_conflicts, sites, sync_candidate, sync_eligibility
+from pgctl.model.failover.election import Assume
+from pgctl.model.members.member import Member
+from pgctl.model.reports import agent_links
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+
+
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """Why a request is refused: the status and text that the REST API answers, and a hint for people."""
+
+    status: int
+    text: str
+    hint: str = ""
+    own_text: str = ""
+    """What pgctl's own command and page say instead of `text`, which is Patroni's."""
+    rests_on_answers: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Case:
+    cluster: Cluster
+    request: FailoverRequest
+    now: datetime
+    failover: bool
+    """Whether a failover was requested. A failover that names a leader is still judged as a switchover."""
+    patroni_leads: bool
+    """Then no candidate is made synchronous."""
+
+    @property
+    def action(self) -> str:
+        return "switchover" if self.request.switchover else "failover"
+
+    @property
+    def scheduled(self) -> bool:
+        return self.request.scheduled_at is not None or bool(self.request.schedule_error)
+
+    @property
+    def plain_sync(self) -> bool:
+        """Synchronous mode without quorum: only listed members may be promoted by a switchover."""
+        settings = self.cluster.settings
+        wanted = settings.synchronous and settings.synchronous_mode is SyncMode.ON
+        # A leader that keeps no synchronous standbys has cleared the list: then any standby is as good as another.
+        return wanted and self.cluster.sync.active
+
+    @property
+    def others(self) -> tuple[Member, ...]:
+        """The members that have an API URL, except the leader."""
+        leader = self.cluster.leader_name
+        return tuple(member for member in self.cluster.members if member.name != leader and member.api_url)
+
+
+def rejections(
+    cluster: Cluster,
+    request: FailoverRequest,
+    *,
+    now: datetime,
+    statuses: Mapping[str, PeerStatus] | None = None,
+    failover: bool | None = None,
+    final: bool = False,
+) -> tuple[Rejection, ...]:
+    """All reasons to refuse `request`, the most basic first.
+
+    `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
+    counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
+    a candidate that is catching up, so that is a reason only if the answer is to be `final`.
+    """
+    leader = (statuses or {}).get(cluster.leader_name or "")
+    patroni_leads = leader is not None and leader.reachable and leader.patroni
+    if request.scheduled_at is None and not failover:
+        request = sites.with_candidate(cluster, request, statuses or {})
+    case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
+    found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
+    return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
+
+
+def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
+    """Returns why the switchover that is scheduled for later would be refused if it were due now."""
+    request = cluster.failover_request
+    if request is None or request.scheduled_at is None or request.scheduled_at <= now:
+        return ()
+    return rejections(cluster, request._replace(scheduled_at=None), now=now, statuses=statuses)
+
+
+def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
+    held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
+    names = (request.candidate,) if request.candidate else election.eligible(held, members)
+    found = (
+        (each.name, hazards.of_promotion(cluster, each, held.leader) or hazards.untried(each))
+        for each in members
+        if each.name in names
+    )
+    return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
+
+
+def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
+    assume = Assume.NOTHING
+    if statuses is None:
+        statuses, assume = {member.name: election.stored_status(member) for member in case.others}, Assume.RETURNS
+    elif final and case.request.switchover:
+        statuses = _as_the_leader_hears(case.cluster, statuses)
+    held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
+    held = held if case.patroni_leads else election.after_waiting(held)
+    if not final and held.cluster.leader is None:
+        held = held._replace(promises_over=True)  # the request stays open until then
+    elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
+        assume = Assume.CATCHES_UP  # Patroni's statuses are live, and it does not wait
+    if not election.eligible(held, members, assume):
+        reasons = election.explain(held, members, assume) or (f"{case.request.candidate} is the leader already",)
+        text = f"{case.action} is not possible: no good candidates have been found"
+        yield Rejection(
+            412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible", rests_on_answers=True
+        )
+
+
+def _as_the_leader_hears(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
+    """Returns the answers without those that the leader would not get, because it decides on a switchover."""
+    heard = dict(statuses)
+    for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses):
+        heard[agent.name] = PeerStatus(agent.name, False, problem=f"the leader gets no answer from {agent.address}")
+    return heard
+
+
+def _leader_is(case: _Case) -> str:
+    name = case.cluster.leader_name
+    return f"The leader is {name}." if name else "The cluster has no leader now."
+
+
+def _sync_are(case: _Case) -> str:
+    names = ", ".join(case.cluster.sync.standbys)
+    return f"Synchronous standbys are {names}." if names else "There is no synchronous standby now."
+
+
+def _known(case: _Case) -> str:
+    names = ", ".join(member.name for member in case.cluster.members if member.name != case.cluster.leader_name)
+    return f"Other members are {names}." if names else "The cluster has no other member."
+
+
+def _at_any_time(case: _Case) -> Iterator[Rejection]:
+    request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
+    zoneless = request.schedule_lacks_zone or (at is not None and at.tzinfo is None)
+    if case.failover and not request.candidate:
+        text = "Failover could be performed only to a specific candidate"
+        yield Rejection(400, text, _known(case), "a failover needs a candidate")
+    if not case.failover and not request.leader:
+        text = "Switchover could be performed only from a specific leader"
+        yield Rejection(400, text, _leader_is(case), "there is no leader to switch over from")
+    if case.failover and case.scheduled:
+        yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
+    if not case.failover and case.scheduled and paused:
+        yield Rejection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
+    if zoneless:
+        text = "Timezone information is mandatory for the scheduled switchover"
+        yield Rejection(400, text, "Add an offset, such as +00:00.")
+    if at is not None and not zoneless and at < case.now:
+        now = case.now.isoformat(timespec="seconds")
+        yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
+    if request.schedule_error and not zoneless:
+        text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
+        yield Rejection(422, text)
+    if paused and request.switchover and not request.candidate:
+        yield Rejection(400, "Switchover is possible only to a specific candidate in a paused state", _known(case))
+    if request.switchover and request.leader == request.candidate:
+        own = f"{request.candidate} is the leader already"
+        yield Rejection(400, "Switchover target and source are the same", _known(case), own)
+    if request.site is not None and request.switchover and not case.failover:
+        yield from _of_site(case, request.site)
+    if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
+        yield Rejection(409, conflict, "Wait until it has ended; `pgctl list` shows it.")
+
+
+def _of_site(case: _Case, site: str) -> Iterator[Rejection]:
+    """Yields the reasons to refuse a switchover to a site, for which no candidate has been named."""
+    cluster = case.cluster
+    leader = cluster.leader_member
+    known_sites = sorted({member.site for member in cluster.members if member.site})
+    if not sites.standbys_in(cluster, site):
+        hint = f"The members are in these sites: {', '.join(known_sites)}." if known_sites else "No member has a site."
+        if leader is not None and leader.site == site:
+            hint = f"The leader, {leader.name}, is in that site already."
+        yield Rejection(412, f"switchover is not possible: site {site} has no standby", hint, "that site has no standby")
+    elif leader is not None and leader.site is None:
+        # An agent that knows no sites would hand over to any standby when the request is due.
+        text = f"the leader, {leader.name}, has no site, so its agent may not know sites"
+        yield Rejection(412, text, "Give it a site, or name a candidate.")
+
+
+def _stays_asynchronous(case: _Case) -> str | None:
+    """Why the candidate is not synchronous, and will not be made so."""
+    member = sync_candidate.named(case.cluster, case.request)
+    if member is None or case.cluster.sync.is_standby(member.name):
+        return None
+    if case.patroni_leads:
+        return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
+    why = sync_eligibility.obstacle(case.cluster, member)
+    return why and f"{member.name} cannot be made a synchronous standby: it {why}"
+
+
+def _at_once(case: _Case) -> Iterator[Rejection]:
+    """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
+    request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
+    listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
+    if request.switchover and request.leader != cluster.leader_name:
+        yield Rejection(412, "leader name does not match", _leader_is(case), f"{request.leader} is not the leader")
+    if request.switchover and case.plain_sync and (own := _stays_asynchronous(case)):
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
+    if request.candidate and not cluster.member(request.candidate):
+        known = request.candidate in membership.silent(cluster)
+        own = f"{request.candidate} is unreachable" if known else f"{request.candidate} is not a member"
+        yield Rejection(412, "candidate does not exists", _known(case), own)
+    if case.plain_sync and not request.candidate and not listed:
+        yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case), "no standby is synchronous")
+    if not case.others:
+        text = f"{impossible}: cluster does not have members except leader"
+        yield Rejection(412, text, _leader_is(case), "the cluster has no other member")

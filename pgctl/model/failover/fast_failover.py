@@ -1,0 +1,27 @@
+"""Whether fast failover is in effect. Pure, over the DCS; `ha.sync.host_loss` has the protocol and its proof."""
+
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.cluster import Cluster
+
+PROVEN_ON = frozenset({"etcd3"})
+"""The kinds of DCS on which one member can delete another's leader lock by its revision, and on which that is tested."""
+
+
+def obstacle(cluster: Cluster) -> str | None:
+    """Why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
+    settings = cluster.settings
+    unable = ", ".join(each.name for each in cluster.members if not each.fast_failover_on)
+    unproven = ", ".join(sorted({each.fast_failover_on for each in cluster.members} - {"", *PROVEN_ON}))
+    reasons = (
+        (not settings.fast_failover, "fast_failover is off"),
+        (not settings.host_silence_timeout, "host_silence_timeout is 0"),
+        (settings.pause, "the cluster is in maintenance mode"),
+        (not settings.synchronous, "replication is asynchronous"),
+        (settings.synchronous_mode is SyncMode.QUORUM or cluster.sync.quorum > 0, "it does not work with quorum commit"),
+        (cluster.local_commits, f"{cluster.local_commits} lowers synchronous_commit, so that commits do not wait"),
+        (unproven, f"it needs etcd3 as the DCS, not {unproven}"),
+        (unable, f"it is not applied yet on {unable}, or not supported there, as by Patroni"),
+        (cluster.upgrade.open, "a major upgrade is under way"),
+        (not cluster.sync.standbys, "there is no synchronous standby"),
+    )
+    return next((text for holds, text in reasons if holds), None)

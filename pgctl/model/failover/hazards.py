@@ -1,0 +1,113 @@
+"""Why a standby that has all WAL would still be a bad primary. Pure.
+
+Each standby compares itself with the leader and publishes its hazard, so that an election knows it when the leader is gone.
+The leader of a standby cluster is compared with its remote primary by the same functions (`pair.readiness`).
+"""
+
+from enum import StrEnum
+
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+
+
+class Hazard(StrEnum):
+    """The values are published, and most are the ids of the checks that report them."""
+
+    PROXY = "proxy"
+    COLLATION = "collation"
+    DATABASE = "database"
+    LIBRARY = "library"
+    REPLICATION = "replication-login"
+    NO_SYNCHRONOUS_STANDBY = "no-synchronous-standby"
+
+
+_TEXTS: dict[str, str] = {
+    Hazard.PROXY: "is reached by no proxy, so clients could not write",
+    Hazard.COLLATION: "may sort text differently, so indexes on text could be corrupted",
+    Hazard.DATABASE: "cannot use a database that the primary can",
+    Hazard.LIBRARY: "lacks a library that the primary has",
+    Hazard.REPLICATION: "accepts no replication connection, so no standby could follow it",
+    Hazard.NO_SYNCHRONOUS_STANDBY: "has no standby that can be synchronous, so synchronous_mode_strict would block commits",
+}
+
+
+def describe(hazard: str) -> str:
+    """To follow the member's name in a sentence. A later release may publish other hazards."""
+    return _TEXTS.get(hazard, f"reports the hazard {hazard}")
+
+
+def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Hazard | None:
+    """The first hazard that the two answers show."""
+    if no_proxy_reaches(cluster, member, leader):
+        return Hazard.PROXY
+    if failures := _failed_unlike_primary(member, leader):
+        return Hazard(failures[0].trial)
+    if _refused_replication(member, leader):
+        return Hazard.REPLICATION
+    return Hazard.COLLATION if other_collation(member, leader) else None
+
+
+def of_standby_cluster(cluster: Cluster) -> Hazard | None:
+    """Returns the hazard that only the leader of a standby cluster can have: the former primary will not confirm commits."""
+    settings = cluster.settings
+    is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
+    standbys = (each for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
+    has_standby = any(sync_eligibility.may_confirm(cluster, each) for each in standbys)
+    if settings.standby_cluster is None or not is_strict or has_standby:
+        return None
+    return Hazard.NO_SYNCHRONOUS_STANDBY
+
+
+def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
+    """Whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
+    proxy = cluster.settings.proxy
+    probes = (each.report.proxy for each in (member, leader) if each is not None)
+    probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
+    return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or probed)
+
+
+def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None:
+    """How its C library or ICU differs from the leader's, after the member's name in a sentence."""
+    if leader is None:
+        return None
+    for locale, own in (member.report.collations or {}).items():
+        if (leaders := (leader.report.collations or {}).get(locale, own)) != own:
+            return f"has collation version {own} for {locale}, and {leader.name} has {leaders}"
+    return None
+
+
+def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
+    """The hazard that the answers show, or else the one that the member has published, to follow its name in a sentence."""
+    hazard = find(cluster, member, leader) or member.hazard
+    if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
+        return f"{differs}, so indexes on text could be corrupted"
+    failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
+    if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
+        target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
+        return f"{describe(hazard)} ({target}{failure.message})"
+    return describe(hazard) if hazard else None
+
+
+def untried(member: PeerStatus) -> str | None:
+    """Returns why it is unknown whether the member has a hazard, to follow its name in a sentence."""
+    count = member.report.untried_databases
+    return f"has not tried {count} of its databases yet" if count else None
+
+
+def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:
+    """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
+    if leader is None or leader.report.failed_trials is None:
+        return ()
+    shared = {(failure.trial, failure.target) for failure in leader.report.failed_trials}
+    local = (failure for failure in member.report.failed_trials or () if failure.trial in (Trial.DATABASE, Trial.LIBRARY))
+    return tuple(failure for failure in local if (failure.trial, failure.target) not in shared)
+
+
+def _refused_replication(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
+    """Returns why the leader could not stream from this member after a switchover, or None if it could."""
+    failures = leader.report.failed_trials if leader else None
+    return next((each for each in failures or () if (each.trial, each.target) == (Trial.REPLICATION, member.name)), None)

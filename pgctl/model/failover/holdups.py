@@ -1,0 +1,83 @@
+"""The downtime budget of a planned stop: how long each step may take, and the clients that are disconnected for it. Pure.
+
+What is slow comes first, while clients still write; if it does not end, nothing is stopped. What holds up the stop itself is
+cut short within seconds. `postgresql.process.holdups` finds and ends it.
+"""
+
+from collections.abc import Sequence
+
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.settings_table import Settings
+from pgctl.primitives.units import show_duration
+
+CONFIRM_WITHIN = 1.0
+"""Seconds that a stopping primary gives logical consumers to confirm the last changes."""
+CANDIDATE_WITHIN = 10.0
+"""Seconds that it gives the candidate of a switchover to take the last WAL. After that it starts again."""
+CHECKPOINT_WITHIN = 300.0
+"""Seconds for which the checkpoint before a stop may make no progress."""
+CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"
+LONGEST_REPLAY = 5.0
+"""Seconds of write downtime that a switchover accepts for a candidate whose replay cannot catch up."""
+BRIEFLY = 0.5
+"""Seconds in which clients cannot write enough to make a shutdown long."""
+SESSIONS_END_WITHIN = 5.0
+"""Seconds for a terminated session to go."""
+_SHORT_STEPS = 30.0
+"""Seconds for open transactions and the poolers before a stop, and for forcing it."""
+_NAMED = 3
+
+
+def is_worth_repeating(durations: Sequence[float]) -> bool:
+    """Returns whether to prepare a stop once more, after rounds that took so many seconds each.
+
+    A round deals with what clients wrote during the one before. That helps until a round is brief, or no shorter.
+    """
+    is_brief = bool(durations) and durations[-1] < BRIEFLY
+    is_no_shorter = len(durations) > 1 and durations[-1] > 0.8 * durations[-2]
+    return not is_brief and not is_no_shorter
+
+
+def longest_stop(settings: Settings) -> float:
+    """Seconds from the request of a switchover until the primary is down, beside the time of steps that make progress."""
+    return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
+
+
+def longest_restart(settings: Settings, start_timeout: float) -> float:
+    """Seconds from the request of a restart until its result. A longer `start_timeout` also counts for the checkpoint."""
+    return longest_stop(settings) + max(0.0, start_timeout - CHECKPOINT_WITHIN) + max(start_timeout or 300, settings.ttl)
+
+
+def of_server(server: ServerState) -> tuple[str, ...]:
+    """On a standby the sessions that its replay waits for; on a primary the consumers that have something to confirm."""
+    if server.phase is not Phase.PRIMARY:
+        return server.replay_blockers
+    read = (slot for slot in server.slots if slot.active and slot.type == "logical")
+    return tuple(
+        f"the logical consumer of the slot {slot.name}"
+        for slot in read
+        if (slot.confirmed_flush_lsn or 0) < (server.lsn or 0)
+    )
+
+
+def show(clients: Sequence[str]) -> str:
+    """The first few of them."""
+    more = len(clients) - _NAMED
+    return ", ".join(clients[:_NAMED]) + (f" and {more} more" if more > 0 else "")
+
+
+def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[str, ...]:
+    """What becomes of them in a switchover between these members, a sentence each."""
+    lines = []
+    if leader is not None and leader.holdups:
+        within = show_duration(CONFIRM_WITHIN)
+        clients = show(leader.holdups)
+        lines.append(
+            f"{leader.name} will disconnect these clients unless they confirm all changes within {within}: {clients}."
+        )
+    if candidate is not None and candidate.holdups:
+        lines.append(
+            f"{candidate.name} will disconnect these clients, because its replay waits for them: {show(candidate.holdups)}."
+        )
+    return tuple(lines)

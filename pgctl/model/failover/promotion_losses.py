@@ -1,0 +1,66 @@
+"""Lists what the promotion of a standby would lose. Pure.
+
+The verdict, the forecast of a request, and a leader whose server has crashed all read this one list.
+"""
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from pgctl.model.reports.member_report import NO_REPORT, MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+
+
+class Kind(Enum):
+    COMMITS = auto()
+    SUBSCRIBED_ROWS = auto()
+    UNREADY_SLOTS = auto()
+    UNMANAGED_SLOTS = auto()
+    UNLOGGED_ROWS = auto()
+
+
+class Wal(Enum):
+    """This says how much of the primary's WAL the candidate is certain to have."""
+
+    ALL = auto()  # as in a switchover
+    ACKNOWLEDGED = auto()  # that of every commit which a client was told of
+    SOME = auto()
+
+
+class Loss(NamedTuple):
+    kind: Kind
+    what: str
+    """A noun phrase."""
+
+    @property
+    def survives_crash_recovery(self) -> bool:
+        return self.kind is not Kind.UNLOGGED_ROWS
+
+
+def find(primary: MemberReport | None, candidate: PeerStatus | None, wal: Wal) -> tuple[Loss, ...]:
+    """Returns the losses that the two members' reports show. Without a candidate the slots are left out."""
+    primary = primary or NO_REPORT
+    losses = []
+    if wal is Wal.SOME:
+        losses.append(Loss(Kind.COMMITS, "the last commits"))
+    if wal is not Wal.ALL and primary.async_subscriptions:
+        losses.append(Loss(Kind.SUBSCRIBED_ROWS, "rows of a subscription"))
+    if candidate is not None:
+        if unready := ", ".join(candidate.unready_slots):
+            losses.append(Loss(Kind.UNREADY_SLOTS, f"the logical slots that are not ready on {candidate.name} ({unready})"))
+        on_candidate = (*candidate.unready_slots, *(candidate.report.unmanaged_slots or ()))
+        if missing := ", ".join(name for name in primary.unmanaged_slots or () if name not in on_candidate):
+            losses.append(Loss(Kind.UNMANAGED_SLOTS, f"the slots that are not copied to {candidate.name} ({missing})"))
+    if tables := primary.unlogged_tables:
+        more = " and others" if len(tables) > 1 else ""
+        losses.append(Loss(Kind.UNLOGGED_ROWS, f"the rows of unlogged tables ({tables[0]}{more})"))
+    return tuple(losses)
+
+
+def of_failover(primary: MemberReport | None, candidate: PeerStatus | None, *, keeps_commits: bool) -> tuple[Loss, ...]:
+    """Returns the losses if the primary fails without sending its last WAL."""
+    return find(primary, candidate, Wal.ACKNOWLEDGED if keeps_commits else Wal.SOME)
+
+
+def of_any_switchover(primary: MemberReport) -> tuple[str, ...]:
+    """Returns in words what no promotion keeps, whichever standby it is of."""
+    return tuple(loss.what for loss in find(primary, None, Wal.ALL))

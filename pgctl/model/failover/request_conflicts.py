@@ -1,0 +1,99 @@
+"""Which of two requests that overlap is refused. Pure.
+
+    open request               new switchover   new failover   new restart or reinitialization
+    switchover, scheduled      replaces it      replaces it    accepted
+    switchover, under way      refused (1)      replaces it    refused on a member that may be its candidate
+    failover, under way        refused          replaces it    refused on its candidate
+    restart, reinitialization  waits (2)        waits (2)      refused on the same member (3)
+
+(1) Unless it asks for the same, or names no candidate or site. Then its client gets the result of the open request.
+(2) The leader carries it out after its own restart. A candidate that restarts is not eligible, or only afterwards.
+(3) By the member itself, which alone knows its job. `reinit --force` interrupts the job.
+
+A failover is how an operator ends an outage, so no earlier request may stand in its way.
+"""
+
+from datetime import datetime
+
+from pgctl.model.members.member import State
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+
+UNCONFIRMED = "the request is deleted, but no leader has confirmed that this was in time"
+
+
+def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
+    """Returns the open request if it is due, and its change of leader has not happened yet."""
+    request = cluster.failover_request
+    if request is None or _is_for_later(request, now):
+        return None
+    leader = cluster.leader_name
+    fulfilled = leader is not None and (request.candidate == leader or request.leader not in (None, leader))
+    return None if fulfilled else request
+
+
+def outstanding(cluster: Cluster, now: datetime) -> FailoverRequest | None:
+    """Returns the open request if it is scheduled or under way. One that is fulfilled only waits to be removed."""
+    request = cluster.failover_request
+    return request if request is not None and _is_for_later(request, now) else under_way(cluster, now)
+
+
+def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
+    return bool(request.schedule_error) or (request.scheduled_at is not None and request.scheduled_at > now)
+
+
+def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
+    """Returns whether a switchover is under way that does all that this request asks for."""
+    earlier = under_way(cluster, now)
+    if earlier is None or not request.switchover or request.scheduled_at is not None:
+        return False
+    same_kind = (earlier.leader, earlier.restored_to) == (request.leader, request.restored_to)
+    if request.site is not None:
+        candidate = cluster.member(earlier.candidate or "")
+        return same_kind and request.site == (candidate.site if candidate else earlier.site)
+    return same_kind and request.candidate in (None, earlier.candidate)
+
+
+def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: datetime) -> str | None:
+    """Returns why a new switchover or failover is refused because of the open request, or None."""
+    earlier = under_way(cluster, now)
+    if earlier is None or not request.switchover or joins(cluster, request, now):
+        return None
+    return _describe(earlier)
+
+
+def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
+    """Returns why that member may not be restarted or reinitialized because of the open request, or None.
+
+    The leader would stop its primary for a candidate that is about to stop too. Without a leader, a restart may be what
+    the candidate needs.
+    """
+    earlier = under_way(cluster, now)
+    if earlier is None or cluster.leader_name in (None, name) or earlier.candidate not in (None, name):
+        return None
+    return _describe(earlier)
+
+
+def against_withdrawal(cluster: Cluster, now: datetime) -> str | None:
+    """Returns why the DCS shows that the open request is past its point of no return, or None. The leader knows more."""
+    request = cluster.failover_request
+    if request is None or _is_for_later(request, now):
+        return None
+    if under_way(cluster, now) is None:
+        return f"it is too late: {cluster.leader_name} has the leader lock"
+    leader = cluster.leader_member
+    if leader is not None and leader.state == State.STOPPING:
+        return too_late(leader.name)
+    if cluster.leader is None and request.leader and request.scheduled_at is None:
+        return f"it is too late: {request.leader} no longer has the leader lock"
+    return None
+
+
+def too_late(name: str) -> str:
+    return f"it is too late: {name} has begun to stop its server"
+
+
+def _describe(request: FailoverRequest) -> str:
+    goal = f" to {request.destination}" if request.destination else ""
+    return f"{'switchover' if request.switchover else 'failover'}{goal} {ApiAnswer.BUSY}"

@@ -1,0 +1,38 @@
+"""Decides whether the leader makes the candidate of a switchover synchronous first. Pure.
+
+Only a member that `/sync` names may take over. So the leader adds the candidate to its synchronous standbys for as long as
+the request is open (`ha.sync.candidates`), and stops once `/sync` names it. Nothing is stored for that: when the request
+goes, for whatever reason, the choice is the usual one again.
+"""
+
+from pgctl.model.event_history.events import BY_AGENT_EXIT
+from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import Member
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+
+
+def named(cluster: Cluster, request: FailoverRequest | None) -> Member | None:
+    """Returns the standby to which the present leader of a synchronous cluster is to switch over, if any."""
+    if request is None or not request.switchover or request.restored_to or not cluster.synchronous:
+        return None
+    meant = request.leader == cluster.leader_name and request.candidate != request.leader
+    return cluster.member(request.candidate or "") if meant else None
+
+
+def pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
+    """Returns whether the candidate is not synchronous yet, and can be made so."""
+    member = named(cluster, request)
+    return member is not None and not cluster.sync.lists(member.name) and sync_eligibility.obstacle(cluster, member) is None
+
+
+def expected(cluster: Cluster, request: FailoverRequest | None) -> bool:
+    """Returns whether the leader waits for a standby to become synchronous, before it refuses the request.
+
+    An agent that ends names no candidate, and its server stops in any case. So it waits for any standby that can become so.
+    """
+    if request is None or request.by != BY_AGENT_EXIT or not cluster.synchronous:
+        return pending(cluster, request)
+    unlisted = (member for member in cluster.members if not cluster.sync.lists(member.name))
+    allowed = (member for member in unlisted if sync_eligibility.site_allows(cluster, member.name))
+    return any(sync_eligibility.obstacle(cluster, member) is None for member in allowed)

@@ -1,0 +1,84 @@
+"""Answers whether a member may be a synchronous standby. No other module reads the tag nosync for that. Pure.
+
+This is about what a member is configured to be. Whether it streams, and confirms in time, is for the leader to see
+(`ha.sync.candidates`).
+"""
+
+from typing import Protocol
+
+from pgctl.model.failover import cross_site
+from pgctl.model.members.member import Member, State, Tags
+from pgctl.model.stored import membership, sync
+from pgctl.model.stored.cluster import Cluster
+
+
+class Configured(Protocol):
+    """This is a member as its key in the DCS, its answer or its own configuration describes it."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def tags(self) -> Tags: ...
+
+
+def may_be_synchronous(member: Configured) -> bool:
+    """Returns whether the member's tags and name let it be synchronous, once it streams from the primary."""
+    return _own_obstacle(member) is None
+
+
+def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None) -> bool:
+    """Returns whether that `primary`, or else the present one, may choose the member as a synchronous standby.
+
+    The candidate of a switchover need only pass `may_be_synchronous`, so that the primary can move to any site.
+    """
+    return may_be_synchronous(member) and site_allows(cluster, member.name, primary)
+
+
+def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool:
+    """Returns whether `synchronous_cross_site` lets that primary, or else the present one, choose the member."""
+    primary = primary or cluster.leader_name
+    home = cluster.site_of(primary) if primary else cluster.status.current_site
+    return cross_site.allows(cluster.settings.synchronous_cross_site, home, cluster.site_of(name))
+
+
+def lack_by_site(cluster: Cluster, primary: str) -> str | None:
+    """Says if `synchronous_cross_site` leaves that primary no standby in strict mode. The text follows its name."""
+    settings = cluster.settings
+    running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)
+    able = [member for member in running if may_be_synchronous(member)]
+    is_strict = settings.synchronous and settings.synchronous_mode_strict
+    if not is_strict or not able or any(site_allows(cluster, member.name, primary) for member in able):
+        return None
+    return (
+        f"would have no synchronous standby in strict mode, because synchronous_cross_site is "
+        f"{settings.synchronous_cross_site}, so its commits would wait"
+    )
+
+
+def obstacle(cluster: Cluster, member: Member) -> str | None:
+    """Returns why the present leader cannot make this member synchronous, not even for a switchover, or None.
+
+    The text follows the member's name.
+    """
+    if member.tags.nosync:
+        return cluster.why_tagged(member.name, "nosync")
+    if own := _own_obstacle(member):
+        return own
+    upstream = member.tags.replicatefrom or member.name
+    cascades = upstream not in (member.name, cluster.leader_name, *cluster.drains) and membership.is_streaming(
+        cluster.member(upstream)
+    )
+    return f"streams from {upstream} by its tag replicatefrom" if cascades else None
+
+
+def name_error(member: Configured) -> str | None:
+    """Returns what is wrong with the name of a member that is meant to be able to be synchronous, or None."""
+    return None if member.tags.nosync else sync.name_error(member.name)
+
+
+def _own_obstacle(member: Configured) -> str | None:
+    if member.tags.nosync:
+        return "has the tag nosync"
+    error = sync.name_error(member.name)
+    return None if error is None else f"has a name that {error}"

@@ -1,0 +1,268 @@
+"""A member as it describes itself in the DCS: name, role, state, positions, tags.
+
+This information may be out of date.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from functools import lru_cache
+from types import MappingProxyType
+from typing import NamedTuple, NewType
+
+from pgctl.model.event_history.events import Event
+from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives import quoting
+
+MemberName = NewType("MemberName", str)
+
+_EMPTY: Mapping[str, object] = MappingProxyType({})
+
+
+def nothing() -> Mapping[str, object]:
+    """The empty document, shared."""
+    return _EMPTY
+
+
+class Role(StrEnum):
+    """The role that a member reports. Members before Patroni 4.0 write `master`, which is read as `primary`."""
+
+    PRIMARY = "primary"
+    STANDBY_LEADER = "standby_leader"
+    REPLICA = "replica"
+    DEMOTED = "demoted"
+    PROMOTED = "promoted"
+    UNINITIALIZED = "uninitialized"
+
+
+class State(StrEnum):
+    """Patroni, command lines and monitoring compare these texts. The metric numbers them in this order, from 0."""
+
+    INITIALIZING = "initializing new cluster"
+    INITDB_FAILED = "initdb failed"
+    RUNNING_CUSTOM_BOOTSTRAP = "running custom bootstrap script"
+    CUSTOM_BOOTSTRAP_FAILED = "custom bootstrap failed"
+    CREATING_REPLICA = "creating replica"
+    RUNNING = "running"
+    STARTING = "starting"
+    STARTING_AFTER_CUSTOM_BOOTSTRAP = "starting after custom bootstrap"
+    START_FAILED = "start failed"
+    RESTARTING = "restarting"
+    RESTART_FAILED = "restart failed"
+    STOPPING = "stopping"
+    STOPPED = "stopped"
+    STOP_FAILED = "stop failed"
+    CRASHED = "crashed"
+    RESTORED = "restored"  # its data is at a recovery target
+
+
+class Tags(NamedTuple):
+    """The interpreted tags. Where a flag and its priority disagree, the flag has won."""
+
+    nofailover: bool = False
+    failover_priority: int = 1
+    nosync: bool = False
+    sync_priority: int = 1
+    clonefrom: bool = False
+    noloadbalance: bool = False
+    nostream: bool = False
+    preferred_leader: bool = False
+    replicatefrom: str | None = None
+    published: Mapping[str, object] = nothing()
+    """The tags as stored in the member key, custom ones included."""
+
+    def apart(self) -> "Tags":
+        """The tags of a member that takes no part in the cluster for now, whatever is configured."""
+        off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
+        kept = {key: value for key, value in self.published.items() if key not in _OF_A_PART}
+        return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
+                    published={**kept, **off})  # fmt: skip
+
+    def drained(self) -> "Tags":
+        """Returns the tags of a drained member, which only streams."""
+        off = {"nofailover": True, "nosync": True, "noloadbalance": True}
+        kept = {key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")}
+        return self._replace(
+            nofailover=True, failover_priority=0, nosync=True, sync_priority=0, noloadbalance=True, published=kept | off
+        )
+
+
+_OF_A_PART = ("failover_priority", "sync_priority", "clonefrom", "preferred_leader", "replicatefrom")
+
+
+class PendingParameter(NamedTuple):
+    """A parameter whose new value waits for a restart, in readable units."""
+
+    name: str
+    old: str
+    new: str
+    waits: bool = False
+    """A lowered limit that a standby cannot have until it has replayed the same change of its primary."""
+
+    def without_secrets(self) -> "PendingParameter":
+        """Returns it as it may be published."""
+        return self._replace(old=quoting.of_setting(self.name, self.old), new=quoting.of_setting(self.name, self.new))
+
+
+class FailedStart(NamedTuple):
+    """A change that a server did not start with, so that it has the former values. An empty value was not configured."""
+
+    parameters: tuple[PendingParameter, ...]
+    reason: str
+
+    @property
+    def change(self) -> str:
+        return ", ".join(f"{each.name} = {each.new or 'its default'}" for each in self.parameters)
+
+    def __str__(self) -> str:
+        return f"the server did not start with {self.change} ({self.reason}), and keeps the settings that it last ran with"
+
+
+class RejectedParameter(NamedTuple):
+    """A parameter whose configured value a server rejects. It runs with `used`, or without it if that is empty."""
+
+    name: str
+    value: str
+    reason: str
+    used: str = ""
+    unknown: bool = False
+    """Whether the server has no parameter of that name."""
+
+    def __str__(self) -> str:
+        if quoting.may_hold_secret(self.name):
+            return f"{self.name} = {quoting.HIDDEN}: {quoting.without_secrets(self.reason, [self.value])}"
+        return f'{self.name} = "{quoting.without_secrets(self.value)[:60]}": {quoting.without_secrets(self.reason)}'
+
+    @property
+    def consequence(self) -> str:
+        """What the server does instead."""
+        return f"{quoting.of_setting(self.name, self.used)} is used instead" if self.used else "it is left out"
+
+
+class Stage(StrEnum):
+    """How far a member is in a restart that is scheduled for several members, which take turns."""
+
+    WAITING = "waiting"
+    CLAIMED = "claimed"
+    RESTARTING = "restarting"
+    FAILED = "failed"
+
+
+class ScheduledRestart(NamedTuple):
+    """A restart that waits for its time; `schedule` is ISO 8601 with a zone."""
+
+    schedule: str
+    postmaster_start_time: str | None = None
+    role: str | None = None
+    postgres_version: str | None = None
+    restart_pending: bool = False
+    timeout: float | None = None
+    by: str = ""
+    stage: Stage | None = None
+    """None if this member restarts at that time whatever the others do."""
+    second_turn: bool = False
+    """It has restarted before the leader, and does so again for the leader's lowered limits."""
+
+
+class SettingsCopy(NamedTuple):
+    """A member's copy of the cluster's settings: the revision of `/config` that it matches, and when it was written."""
+
+    revision: int
+    written: float
+
+
+class BackendCrashes(NamedTuple):
+    """So many `times` a process of a member's primary crashed, the `last` time at these seconds since 1970."""
+
+    times: int = 0
+    last: float = 0.0
+
+
+class Member(NamedTuple):
+    """One `members/<name>` document. Absent fields are None."""
+
+    name: MemberName
+    conn_url: str | None = None
+    api_url: str | None = None
+    state: str = "unknown"
+    role: str = ""
+    version: str | None = None
+    timeline: int | None = None
+    xlog_location: Lsn | None = None
+    receive_lsn: Lsn | None = None
+    replay_lsn: Lsn | None = None
+    replication_state: str | None = None
+    delayed_by: float = 0.0
+    """recovery_min_apply_delay in seconds, while its replay holds WAL back for that reason."""
+    replay_hangs: bool = False
+    """Its replay stands still for no known reason, though it has WAL to replay."""
+    tags: Tags = Tags()
+    pending_restart: bool = False
+    pending_restart_reason: tuple[PendingParameter, ...] = ()
+    failed_start: FailedStart | None = None
+    scheduled_restart: ScheduledRestart | None = None
+    pause: bool = False
+    checkpoint_pending: bool = False
+    """`checkpoint_after_promote: false` is in the key: rewind must wait."""
+    proxy_url: str | None = None
+    recent_events: tuple[Event, ...] = ()
+    """This member's last events, oldest first, until the leader has put them into the event history."""
+    overrides: tuple[str, ...] = ()
+    """Keys of the cluster's `postgresql` section for which its own file has another value."""
+    problems: tuple[str, ...] = ()
+    """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
+    problem_kinds: tuple[str, ...] = ()
+    """The `ProblemKind` of each of these. An earlier release gives none."""
+    unanswered: bool = False
+    """Its server runs, and gives its agent no session."""
+    warnings: tuple[str, ...] = ()
+    """Weaknesses that break nothing: `pgctl list --check` shows them."""
+    unready_slots: tuple[str, ...] = ()
+    """Logical slots whose consumers could not continue if this standby were promoted now."""
+    hazard: str = ""
+    """The `hazards.Hazard` why this standby would be a bad primary with all WAL."""
+    backend_crashes: BackendCrashes = BackendCrashes()
+    """This member's part of the cluster's present series of crashes: see `crash_series`."""
+    archive_problems: tuple[str, ...] = ()
+    """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
+    upgrade: UpgradeProgress | None = None
+    """How far it is with its part of a live upgrade."""
+    settings_copy: SettingsCopy | None = None
+    """On a leader: the copy of the settings in its data directory."""
+    kept: Mapping[str, object] = nothing()
+    """On a leader: the values that it uses instead of unusable stored settings. The other members use the same."""
+    fast_failover_on: str = ""
+    """While `fast_failover` is set: the kind of its DCS. Only an agent that knows fast failover says so."""
+    site: str | None = None
+    """The member is in this rack, room or availability zone."""
+    cluster: ClusterId = ClusterId()
+    """The agent at `api_url` must belong to this cluster. It is not stored, but follows from where the address was read."""
+    drained: bool = False
+    """Its agent has applied a drain to its tags."""
+    unit: str = ""
+    """The systemd unit that runs its agent, if that is not pgctl-agent."""
+
+    @property
+    def relays_wal(self) -> bool:
+        """Whether the standbys that name it in `replicatefrom` follow it now. Otherwise they follow the leader."""
+        return self.state == State.RUNNING and not self.drained
+
+    @classmethod
+    def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
+        """Returns a member of the cluster `scope` of which only the addresses are known."""
+        return cls(MemberName(name), conn_url or None, api_url or None, cluster=ClusterId(scope))
+
+
+@lru_cache(maxsize=1024)  # a cycle asks for each member's several times
+def slot_name(member: str) -> str:
+    """The name of a member's replication slot. It matches Patroni's, because Patroni members create the slot too."""
+    out = []
+    for char in member.lower():
+        if char in "-.":
+            out.append("_")
+        elif char == "_" or char.isascii() and char.isalnum():
+            out.append(char)
+        else:
+            out.append(f"u{ord(char):04d}")
+    return "".join(out)[:63]

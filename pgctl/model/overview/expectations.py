@@ -1,0 +1,89 @@
+"""This module says what is expected of each member, and from which member it gets its WAL. It does no I/O.
+
+PostgreSQL connects to its upstream only when it has replayed all WAL that it has. So a delayed standby does not stream after
+a restart or a switchover, until the delay has passed. pgctl's agent reports the delay. Patroni does not, and its standby
+only shows that it has WAL left to replay.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from pgctl.model.members.member import Member, State, slot_name
+from pgctl.model.overview import agent_advice
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+
+if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+    from pgctl.model.reports.peer_status import PeerStatus
+
+
+class Expected(Enum):
+    PRIMARY = auto()
+    STREAMS = auto()
+    DRAINED = auto()
+    """It streams for as long as its host is up, and its host may go down."""
+    DELAYED = auto()
+    """It holds WAL back on purpose, and streams again once it has replayed that."""
+    FOLLOWS_ARCHIVE = auto()
+    OTHER_VERSION = auto()
+    """An upgrade keeps its data at another major version."""
+    UNKNOWN = auto()
+    """It runs Patroni and does not stream, perhaps because it is delayed."""
+
+    @property
+    def is_to_stream(self) -> bool:
+        return self in (Expected.STREAMS, Expected.DRAINED)
+
+
+def of_member(cluster: Cluster, member: Member, answer: PeerStatus | None = None) -> Expected:
+    """Returns what is expected of a member, by its key and by its answer if it has given one."""
+    is_leader = member.name == cluster.leader_name
+    remote = cluster.settings.standby_cluster
+    if is_leader and remote is None:
+        return Expected.PRIMARY
+    if cluster.upgrade.apart(member.name):
+        return Expected.OTHER_VERSION
+    runs_without_stream = member.state == State.RUNNING and not membership.is_streaming(member)
+    if runs_without_stream and member.delayed_by > 0:
+        return Expected.DELAYED
+    has_no_remote_server = is_leader and remote is not None and not (remote.host or remote.port)
+    if member.tags.nostream or has_no_remote_server:
+        return Expected.FOLLOWS_ARCHIVE
+    if runs_without_stream and _runs_patroni(cluster, member, answer) and _may_have_wal_to_replay(cluster, member, answer):
+        return Expected.UNKNOWN
+    return Expected.DRAINED if member.name in cluster.drains else Expected.STREAMS
+
+
+def _runs_patroni(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:
+    return answer.patroni if answer else agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
+
+
+def _may_have_wal_to_replay(cluster: Cluster, key: Member, answer: PeerStatus | None) -> bool:
+    """Returns whether a standby of Patroni may not have needed its upstream yet.
+
+    A server has no receive position until it first asks for WAL. The key of Patroni 4.1 shows that. Answers give the replay
+    position in its place, and earlier keys have only one position.
+    """
+    if answer is not None and answer.replay_held:
+        return False
+    received = answer.received if answer else key.receive_lsn
+    replayed = answer.replayed if answer else key.replay_lsn
+    if received and replayed and received != replayed:
+        return received > replayed
+    if key.replay_lsn:
+        return key.receive_lsn is None
+    confirmed = cluster.status.slots.get(slot_name(key.name), 0)
+    return key.tags.nofailover or (replayed is not None and confirmed > replayed)
+
+
+def upstream(cluster: Cluster, member: Member) -> str | None:
+    """Returns the member from which a standby streams. It is None for the leader, with `nostream`, and without a leader."""
+    if member.name == cluster.leader_name or member.tags.nostream:
+        return None
+    named = cluster.member(member.tags.replicatefrom or "")
+    if named is None or named.name == member.name:
+        return cluster.leader_name
+    leaves_it = named.drained and agent_advice.programs(cluster, member.name) != (agent_advice.PATRONI,)
+    return cluster.leader_name if leaves_it else named.name

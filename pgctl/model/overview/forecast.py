@@ -1,0 +1,312 @@
+"""What a request would do: the steps, how long writes would wait, and what could be lost. Pure.
+
+The waiting time is not a guess: the event history records the write downtime of earlier events.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from pgctl.model.event_history.events import Journal
+from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
+from pgctl.model.failover.election import Assume, Election
+from pgctl.model.failover.promotion_losses import Kind, Wal
+from pgctl.model.members.member import Member
+from pgctl.model.overview import pictures
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.overview.pictures import WalLag
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.membership import is_streaming
+from pgctl.model.wal import lsns, replay
+from pgctl.primitives.units import show_bytes, show_duration, show_list
+
+NO_WAIT = "Writes will not pause."
+NO_LOSS = "No data will be lost."
+_NOTABLE_WAL = 1024**2
+_CLOSE = 5.0
+"""Seconds between the bounds of a downtime that still says something about the next one."""
+
+
+class WritesWait(NamedTuple):
+    """The expected pause in whole sentences, and the seconds of the last time if known."""
+
+    text: str
+    last: float | None = None
+
+
+class Forecast(NamedTuple):
+    """What `action` would do. `loss` has whole sentences. Each of the `problems` would make the command exit with 1."""
+
+    action: str
+    steps: tuple[str, ...]
+    writes: WritesWait
+    loss: str
+    problems: tuple[str, ...] = ()
+
+
+def document(scope: str, forecast: Forecast) -> dict[str, object]:
+    """The forecast for programs."""
+    return {
+        "cluster": scope,
+        "action": forecast.action,
+        "result": "not possible as asked" if forecast.problems else "possible",
+        "steps": [step.strip() for step in forecast.steps],
+        "writes_wait": forecast.writes.text,
+        "writes_wait_s": forecast.writes.last,
+        "could_be_lost": forecast.loss,
+        "problems": list(forecast.problems),
+    }
+
+
+def measured(journal: Journal, what: str) -> WritesWait:
+    """The write downtime of the last successful events of this kind."""
+    found = [
+        (event.refused.most, event.at[:10])
+        for event in sorted(journal.events, key=lambda event: event.at)
+        if event.what == what and not event.failed and event.refused is not None and event.refused.most is not None
+        if event.refused.most - event.refused.least <= _CLOSE
+    ]
+    if not found:
+        return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
+    last, day = found[-1]
+    text = f"Writes will pause for about {show_duration(last)}, as in the last {what} ({day})."
+    shortest = show_duration(min(seconds for seconds, _ in found))
+    longest = show_duration(max(seconds for seconds, _ in found))
+    if shortest != longest:
+        text += f" The last {len(found)} pauses were between {shortest} and {longest}."
+    return WritesWait(text, last)
+
+
+def of_switchover(
+    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
+) -> Forecast:
+    """The forecast of a switchover or failover."""
+    plan = switchover_steps(cluster, request, statuses)
+    steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
+    lost = _lost_beside_wal(cluster, request, statuses)
+    if request.switchover:
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
+    also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
+    candidate = request.candidate or ""
+    status = statuses.get(candidate)
+    if status is None or not status.reachable or status.lsn is None:
+        loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
+        waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
+        return Forecast(action, steps, waits, loss + also_lost)
+    lag = _lag(cluster, statuses, candidate)
+    behind = lag.at_least
+    if cluster.leader is not None:
+        at_least = f"at least {show_bytes(behind)}" if behind else "unknown"
+        loss = (
+            f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
+            f"At present that is {at_least if lag.receive is None else show_bytes(lag.receive)}."
+        )
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss + also_lost)
+    loss = "Anything that the former leader wrote after it last reported its position may be lost."
+    if behind:
+        loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
+    return Forecast(action, steps, _refused_already(candidate), loss + also_lost)
+
+
+def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> WalLag:
+    shown = pictures.draw(cluster, statuses.values()).members.get(name)
+    return shown.lag if shown else WalLag()
+
+
+def loss_with_all_wal(lost: Sequence[str]) -> str:
+    """Returns the sentence on what a planned change of primary loses. `lost` names what the WAL does not carry."""
+    if lost:
+        return f"The new leader receives all WAL, but {' and '.join(lost)} will be lost."
+    return "No data will be lost, because the new leader receives all WAL before it is promoted."
+
+
+def _refused_already(candidate: str) -> WritesWait:
+    return WritesWait(f"Writes are refused already, and will resume when {candidate} is promoted.")
+
+
+def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
+    best = next(iter(_candidates(cluster, request, statuses)), None)
+    leader = statuses.get(cluster.leader_name or "")
+    losses = promotion_losses.find(leader.report if leader else None, best, Wal.ALL if request.switchover else Wal.SOME)
+    waits_for_slots = request.switchover and not request.allow_slot_loss
+    left_out = Kind.UNREADY_SLOTS if waits_for_slots else Kind.COMMITS
+    return tuple(loss.what for loss in losses if loss.kind is not left_out)
+
+
+def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
+    """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
+    best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
+    size, name = replay.left(best.lsn, best.replayed), best.name
+    if size < replay.STEP or (request.switchover and not best.replay_held):
+        return measured(cluster.journal, "switchover")
+    text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
+    return WritesWait(text, size / replay.SLOW)
+
+
+def of_restart(
+    cluster: Cluster,
+    members: Sequence[Member],
+    unready: Mapping[str, str],
+    when: str = "",
+    condition: str = "",
+    *,
+    moves: bool = False,
+) -> Forecast:
+    """The forecast of restarting `members` in this order. `when` and `condition` are phrases that follow a verb, or empty.
+
+    With `moves` the leader hands over before its server is restarted.
+    """
+    steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
+    writes = WritesWait(NO_WAIT)
+    for member in members:
+        if member.name in unready:
+            steps.append(f"{member.name} will be skipped.")
+        elif member.name == cluster.leader_name and moves:
+            steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
+            writes = measured(cluster.journal, "switchover")
+        elif member.name == cluster.leader_name:
+            steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
+            writes = measured(cluster.journal, "restart")
+        else:
+            steps.append(_restart_of_standby(cluster, member, condition))
+    problems = tuple(f"{name} {why}" for name, why in unready.items())
+    loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
+    return Forecast("restart", tuple(steps), writes, loss, problems)
+
+
+def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:
+    picture = pictures.draw(cluster)
+    expected = picture.members[member.name].expected if member.name in picture.members else Expected.STREAMS
+    if expected is Expected.FOLLOWS_ARCHIVE:
+        afterwards = "follow the archive again"
+    elif member.delayed_by or expected is Expected.UNKNOWN:
+        afterwards = "stream again once it has replayed its WAL"
+    else:
+        afterwards = "stream again"
+    dependents = picture.dependents(member.name)
+    meanwhile = f" Meanwhile {show_list(dependents)} will receive no WAL." if dependents else ""
+    return f"{member.name} will be restarted{condition}, and {afterwards}.{meanwhile}"
+
+
+def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
+    """Warnings about commits that may be lost, and about an earlier request that this one replaces."""
+    lines = []
+    earlier = cluster.failover_request
+    if earlier is not None and (earlier.scheduled_at or earlier.schedule_error):
+        at = f" at {earlier.scheduled_at.isoformat()}" if earlier.scheduled_at else ""
+        lines.append(f"this replaces the switchover that is scheduled{at}")
+    elif earlier is not None and not request.switchover:
+        lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
+    name = request.candidate
+    if (
+        name
+        and not request.switchover
+        and cluster.settings.synchronous
+        and cluster.sync.active
+        and not cluster.sync.lists(name)
+    ):
+        lines.append(f"{name} is not synchronous: transactions that were acknowledged may be lost")
+    return tuple(lines)
+
+
+def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """What will happen, and the state of each possible new leader."""
+    leader = cluster.leader_name
+    first = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
+    ranked = _candidates(cluster, request, statuses)
+    new_leader = describe_new_leader(cluster, request, statuses)
+    made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
+    return (
+        *_replays_first(request, next(iter(ranked), None)),
+        *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
+        f"{first}{new_leader} will be promoted.",
+        *poolers_wait(cluster),
+        *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),
+        *_rollback_ends(cluster),
+        *(_describe_candidate(cluster, status) for status in ranked),
+    )
+
+
+def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str:
+    """Returns the member that would be promoted now, or in words how it is chosen."""
+    names = [status.name for status in _candidates(cluster, request, statuses)] or [request.candidate or "a standby"]
+    return names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
+
+
+def _replays_first(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
+    if candidate is None or not request.switchover or candidate.replay_held:
+        return ()
+    size = replay.left(candidate.lsn, candidate.replayed)
+    return (
+        (f"{candidate.name} will first replay {show_bytes(size)} of WAL, while writes continue.",)
+        if size >= _NOTABLE_WAL
+        else ()
+    )
+
+
+def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
+    """The member that the request names, else those that could take over, best first. One that is unreachable may return."""
+    held = election.of_answers(cluster, statuses, request)
+    ranked = election.ranked(held, election.candidates(cluster, statuses))
+    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, Assume.RETURNS) is None)
+
+
+def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
+    name = status.name
+    if not status.reachable or status.lsn is None:
+        return f"  {name}: {status.why_unreachable}"
+    lag = lsns.lag(cluster.status.optime, status.lsn)
+    synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
+    slots = f", logical slots not ready: {', '.join(status.unready_slots)}" if status.unready_slots else ""
+    return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}{slots}"
+
+
+def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
+    """What happens to clients of the poolers that the settings name."""
+    named = cluster.settings.postgresql.get("poolers")
+    names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []
+    return (f"Meanwhile these poolers hold their clients: {', '.join(names)}.",) if names else ()
+
+
+def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
+    plan = cluster.upgrade
+    return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
+
+
+def reinit_step(name: str, why_data_go_first: str | None, *, sets_aside: bool = False) -> str:
+    """Says what a reinitialization does with the data of that member."""
+    if why_data_go_first is not None:
+        return (
+            f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
+        )
+    if sets_aside:
+        kept = "may have commits that no other member has, so it stays beside the new data directory until you delete it"
+        return f"{name} will be stopped and cloned again. Its present data {kept}."
+    return f"{name} will be stopped and cloned again. Its present data will be deleted once the clone works."
+
+
+def of_reinit(
+    cluster: Cluster,
+    members: Sequence[Member],
+    unready: Mapping[str, str],
+    data_go_first: Mapping[str, str],
+    set_aside: Collection[str] = (),
+) -> Forecast:
+    names = [member.name for member in members]
+    ready = [name for name in names if name not in unready]
+    steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
+    left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
+    stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
+    able = election.eligible(Election(cluster, made_synchronous=True), stored)
+    steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
+    strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
+    until_cloned = "Writes will pause until a clone streams, because no other standby can be synchronous."
+    writes = WritesWait(until_cloned if strict else NO_WAIT)
+    problems = tuple(f"{name} {why}" for name, why in unready.items())
+    if cluster.leader is None:
+        problems = (*problems, "there is no leader, and there is nothing to clone")
+    deleted = [name for name in names if name not in set_aside]
+    loss = f"Any data that is only on {', '.join(deleted)} will be lost." if deleted else NO_LOSS
+    return Forecast("reinitialization", tuple(steps), writes, loss, problems)

@@ -1,0 +1,269 @@
+"""This module draws the one picture of a cluster that every view, check and precondition reads. It does no I/O.
+
+There are two sources. A member's answer is as old as its last cycle, and its WAL positions are current. Its key in the DCS
+outlives the member by a `ttl`. So an answer goes before a key, and a key does not vouch for a member that was asked and
+gives no sign of life. What no source shows is None.
+
+Keys are written at different moments, and the difference between their positions is mostly the WAL of the time between. So a
+lag is known only from two positions of the same moment: those of two answers, those in one key, or the leader's own and that
+of a slot in `/status`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from pgctl.model.members.member import Member, MemberName, Role, State, slot_name
+from pgctl.model.overview import expectations
+from pgctl.model.overview.expectations import Expected
+from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored import membership, sync
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+
+if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+    from pgctl.model.reports.peer_status import PeerStatus
+
+    Answers = Mapping[str, PeerStatus]
+
+UNKNOWN = "unknown"
+
+
+class Source(StrEnum):
+    """This says where a member's state comes from. The values are published."""
+
+    ANSWER = "answer"
+    DCS = "dcs"
+    NONE = "none"
+
+
+class WalLag(NamedTuple):
+    """A standby has yet to receive, and to replay, so many bytes of the leader's WAL."""
+
+    receive: int | None = None
+    replay: int | None = None
+    at_least: int = 0
+    """It is certain to lack so many bytes, however far apart the answers came. Only this figure may raise an alarm."""
+
+
+class MemberPicture(NamedTuple):
+    """This is what is known of one member. `member` is its key, with what the answers have added."""
+
+    member: Member
+    source: Source
+    age: float | None = None
+    """The state is at most so many seconds old."""
+    streams: bool | None = None
+    lag: WalLag = WalLag()
+    expected: Expected = Expected.STREAMS
+    upstream: str | None = None
+    """The member from which it is to stream."""
+
+    @property
+    def name(self) -> str:
+        return self.member.name
+
+    @property
+    def lacks_stream(self) -> bool:
+        """Whether its server is known to run without the stream that is expected of it."""
+        return self.member.state == State.RUNNING and self.expected.is_to_stream and self.streams is False
+
+
+class Picture(NamedTuple):
+    """`cluster` has the members that have a key, and `members` also those that the cluster only remembers."""
+
+    cluster: Cluster
+    members: Mapping[str, MemberPicture]
+    last_leader: str
+    """This member is the leader, or was the last one. It is empty if that is unknown."""
+    is_led: bool
+    """`last_leader` is known to be the leader still."""
+
+    @property
+    def standbys(self) -> list[MemberPicture]:
+        """All members but the leader, also those without a key."""
+        return [each for each in self.members.values() if each.name != self.cluster.leader_name]
+
+    def dependents(self, name: str) -> list[str]:
+        """Returns the standbys that stream from this member, directly or through others."""
+        found = [name]
+        for upstream in found:
+            found += [each.name for each in self.standbys if each.upstream == upstream and each.name not in found]
+        return sorted(found[1:])
+
+    def state(self, name: str) -> str:
+        """Returns a member's state as the tables show it."""
+        shown = self.members[name]
+        if shown.source is Source.NONE:
+            return membership.SILENT
+        is_standby = name != self.cluster.leader_name
+        return (is_standby and shown.member.replication_state) or shown.member.state
+
+
+def draw(
+    cluster: Cluster, asked: Iterable[PeerStatus] = (), listening: Collection[str] = (), *, dcs_answers: bool = True
+) -> Picture:
+    """Returns the picture from a reading of the DCS, and from the members that were `asked` after it.
+
+    The servers in `listening` accept connections, although their agents gave no answer. Unless the `dcs_answers`, `cluster`
+    is an earlier reading of unknown age, which only says who the members are and who was the leader.
+    """
+    results = {status.name: status for status in asked}
+    answers = {name: status for name, status in results.items() if status.answered}
+    keys = {str(member.name): member for member in cluster.members}
+    last_leader = membership.last_leader(cluster)
+    known = membership.with_silent(cluster)
+    if not dcs_answers:
+        cluster = _without_dcs(cluster, answers)
+
+    def key_counts(name: str) -> bool:
+        # If no agent answers, that says more about the caller's place than about the members.
+        may_live = name not in results or results[name].refused or name in listening or not answers
+        return dcs_answers and name in keys and may_live
+
+    members: dict[str, MemberPicture] = {}
+    for member in known:
+        if member.name in answers:
+            shown = _by_answer(cluster, member, answers)
+        elif key_counts(member.name):
+            shown = _by_key(cluster, member, answers)
+        else:
+            shown = MemberPicture(member, Source.NONE)
+        with_stored_positions = shown.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
+        expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
+        members[member.name] = shown._replace(expected=expected, upstream=expectations.upstream(cluster, member))
+    updated = cluster._replace(members=tuple(members[name].member for name in keys))
+    is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
+    return Picture(updated, members, cluster.leader_name or last_leader, is_led)
+
+
+def role(cluster: Cluster, name: str) -> str:
+    """Derives `leader`, `standby_leader`, `sync_standby`, `quorum_standby` or `replica`, ignoring the member's own role."""
+    if name == cluster.leader_name:
+        return "standby_leader" if cluster.settings.standby_cluster is not None else "leader"
+    if cluster.settings.synchronous and cluster.sync.is_standby(name):
+        return "quorum_standby" if cluster.settings.synchronous_mode is SyncMode.QUORUM else "sync_standby"
+    return "replica"
+
+
+def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether an answer is older than a cycle may take, as when the agent's loop hangs."""
+    return (answer.report.looked_age_s or 0.0) > cluster.settings.loop_wait + cluster.settings.retry_timeout
+
+
+def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether no recent cycle is behind the state in an answer, and no query either.
+
+    An agent that has found its server hanging has slow cycles.
+    """
+    report = answer.report
+    if answer.state and not answer.has_probed:
+        return True
+    hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
+    return is_overdue(cluster, answer) and not (report.current_lsn and answer.state == State.RUNNING) and not hangs
+
+
+def _without_dcs(last: Cluster, answers: Answers) -> Cluster:
+    """Returns the last reading with the leader that the answers show. The last one stays unless they speak against it."""
+    leading = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
+    leader = last.leader
+    if leading and last.leader_name not in leading:
+        leader = Leader(MemberName(leading[0]), Revision(0))
+    elif not leading and last.leader_name in answers:
+        leader = None
+    identifier = last.initialize or next((answer.identifier for answer in answers.values() if answer.identifier), "")
+    return last._replace(leader=leader, initialize=identifier, status=Status(retain_slots=last.status.retain_slots))
+
+
+def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture:
+    answer = answers[key.name]
+    stream = None if is_overdue(cluster, answer) else answer.report.replication_state
+    member = key._replace(
+        role=answer.role,
+        state=UNKNOWN if is_unobserved(cluster, answer) else answer.state,
+        timeline=answer.timeline or key.timeline,
+        xlog_location=answer.lsn,
+        receive_lsn=answer.received,
+        replay_lsn=answer.replayed,
+        replication_state=stream or None,
+    )
+    streams = _streams(cluster, member, answers, says=stream is not None)
+    age = answer.report.looked_age_s or 0.0
+    if _has_old_positions(answer):
+        lag = WalLag(at_least=_lag_stored(cluster, member).at_least)
+    else:
+        lag = _lag_now(cluster, answer, answers)
+    return MemberPicture(_with_stream(member, streams), Source.ANSWER, age, streams, lag)
+
+
+def _by_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
+    # The key of a server that hangs says "running", and has nothing that needs a query.
+    was_queried = bool(member.replication_state or member.xlog_location)
+    streams = _streams(cluster, member, answers, says=was_queried and not membership.omits_stream(member))
+    return MemberPicture(
+        _with_stream(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_stored(cluster, member)
+    )
+
+
+def _streams(cluster: Cluster, member: Member, answers: Answers, *, says: bool) -> bool | None:
+    """Goes by what the member `says`, and otherwise by pg_stat_replication of its upstream."""
+    if says or member.state != State.RUNNING or member.role == Role.PRIMARY:
+        return membership.is_streaming(member)
+    if member.name == cluster.leader_name:
+        return None  # its upstream is in another cluster
+    recent = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
+    senders = (row for answer in recent.values() for row in answer.report.replication or ())
+    if any(row.state == "streaming" and sync.is_shown_as(member.name, row.application_name) for row in senders):
+        return True
+    return False if (expectations.upstream(cluster, member) or cluster.leader_name) in recent else None
+
+
+def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:
+    """Returns whether the agent has lately read pg_stat_replication. A server that it cannot query may still send WAL."""
+    return answer.report.replication is not None and not is_overdue(cluster, answer) and not _has_old_positions(answer)
+
+
+def _with_stream(member: Member, streams: bool | None) -> Member:
+    return member._replace(replication_state="streaming") if streams and not member.replication_state else member
+
+
+def _lag_now(cluster: Cluster, standby: PeerStatus, answers: Answers) -> WalLag:
+    """Returns the lag of a standby that has answered. The leader's position in the DCS is older, and gives a lower bound."""
+    if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
+        return WalLag()
+    leader = answers.get(cluster.leader_name or "") or next((each for each in answers.values() if each.primary), None)
+    flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
+    received = max((standby.lsn, *flushed))
+    at_least = lsns.lag(cluster.status.optime, received)
+    if leader is None or not leader.lsn or _has_old_positions(leader):
+        return WalLag(at_least=at_least)
+    replay = lsns.lag(leader.lsn, standby.replayed) if standby.replayed else None
+    return WalLag(lsns.lag(leader.lsn, received), replay, at_least)
+
+
+def _has_old_positions(answer: PeerStatus) -> bool:
+    """Returns whether the agent could not query its server for this answer, and has sent the positions of its last cycle."""
+    return answer.report.is_detailed and not answer.report.current_lsn and bool(answer.report.looked_age_s)
+
+
+def _lag_stored(cluster: Cluster, member: Member) -> WalLag:
+    """Returns the lag when the leader last wrote `/status`. A standby's key can prove that it has WAL, but not the lack."""
+    end = cluster.status.optime
+    received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
+    if member.name == cluster.leader_name or not end or not received:
+        return WalLag()
+    # The leader's slot follows only a standby that streams from the leader itself.
+    uses_slot = membership.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
+    confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
+    if confirmed is None and received < end:
+        return WalLag()
+    receive = lsns.lag(end, max(received, confirmed or 0))
+    if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
+        return WalLag(at_least=receive)
+    if not member.replay_lsn:
+        return WalLag(receive, None, receive)
+    unreplayed = received - member.replay_lsn
+    return WalLag(receive, min(receive + unreplayed, lsns.lag(end, member.replay_lsn)), receive)

@@ -1,0 +1,256 @@
+"""Which pending restarts may be done, and in which order. The command line and the agents judge alike. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from pgctl.model.members.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State
+from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.primitives import quoting
+from pgctl.primitives.units import Wall, parse_int
+
+if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+    from pgctl.model.reports.peer_status import PeerStatus
+
+FAILED_STATES = (State.START_FAILED, State.RESTART_FAILED)
+
+IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
+REPLAY_WITHIN = 30.0
+"""Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
+LOWER_THERE_FIRST = "set the remote primary's value here with `pgctl edit-config`, or lower it there first"
+UNNAMED_CHANGE = ("", "")
+"""This stands for a change that a member does not name, as Patroni 3.0 never does."""
+IN_THE_PAST = "Cannot schedule restart in the past"
+
+
+def version_error(text: str) -> str | None:
+    """Why a restart's condition is no version: `X.Y` from 10 on, `X.Y.Z` before."""
+    if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
+        return f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}"
+    parts = text.split(".")
+    return None if len(parts) == (2 if int(parts[0]) >= 10 else 3) else f"Invalid PostgreSQL version: {text}"
+
+
+# --- a change that a server does not start with ---------------------------------------------------------------------
+
+
+def has_failed(member: Member) -> bool:
+    """Whether its server has fallen back to its former settings, or does not start at all."""
+    tries_again = member.state == State.STARTING and bool(member.problems)
+    return member.failed_start is not None or member.state in FAILED_STATES or tries_again
+
+
+def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
+    """Why no server is restarted for pending settings, and what to do; None if nothing speaks against it."""
+    failed = [member for member in cluster.members if has_failed(member) and member.name != apart_from]
+    for member in failed:
+        if member.failed_start is not None:
+            return f"{member.name} did not start with {member.failed_start.change}: {remedy(cluster, member.failed_start)}"
+    if not failed:
+        return None
+    names = ", ".join(sorted({each.name for member in cluster.members for each in member.pending_restart_reason}))
+    suspects = f"; if that is since the change of {names}, take it back" if names else ""
+    return f"the server of {failed[0].name} does not start{suspects}"
+
+
+def remedy(cluster: Cluster, failure: FailedStart) -> str:
+    """How to take the change back."""
+    stored = _stored_parameters(cluster)
+    shared = [each for each in failure.parameters if each.name in stored or not each.new]
+    own = [each.name for each in failure.parameters if each not in shared]
+    words = [word for each in shared for word in ("-p", f"{each.name}={_former(each)}")]
+    ways = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
+    ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
+    return f"take it back {', and '.join(ways)}"
+
+
+def _stored_parameters(cluster: Cluster) -> set[str]:
+    return {name.lower() for name in json_values.fields(cluster.settings.postgresql.get("parameters"))}
+
+
+def _former(parameter: PendingParameter) -> str:
+    """Returns the value that takes a change back. A secret is not known here."""
+    return "FORMER_VALUE" if quoting.has_placeholder(parameter.old) else parameter.old or "null"
+
+
+def shell_word(word: str) -> str:
+    """The word for a shell."""
+    return word if re.fullmatch(r"[\w=,./-]+", word) else "'" + word.replace("'", "'\\''") + "'"
+
+
+# --- limits that must not be lower on a standby than on its primary -------------------------------------------------
+
+
+def shrinking(member: Member | None) -> tuple[str, ...]:
+    """The limits that the member's next restart is to lower."""
+    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _shrinks(each))
+
+
+def may_shrink(member: Member) -> bool:
+    """Whether the member's next restart is to lower a limit, or it does not say what is pending."""
+    return member.pending_restart and (not member.pending_restart_reason or bool(shrinking(member)))
+
+
+def lowers(leader: Member | None) -> tuple[str, ...]:
+    """The limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
+    return () if leader is None or waiting(leader) else shrinking(leader)
+
+
+def waiting(member: Member | None) -> tuple[str, ...]:
+    """The lowered limits that the member cannot have yet."""
+    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if each.waits)
+
+
+def is_due(cluster: Cluster, member: Member) -> bool:
+    """Whether a restart is pending that brings something, now or after the leader's."""
+    stuck = bool(waiting(cluster.leader_member)) or member.state == State.RESTORED or member.delayed_by > 0
+    return member.pending_restart and not (stuck and in_vain(member.pending_restart_reason))
+
+
+def without_futile(cluster: Cluster, member: Member) -> Member:
+    """Returns the member as people are shown it: a restart is pending only if `restart --pending` would make it."""
+    is_futile = member.pending_restart and not is_due(cluster, member)
+    return member._replace(pending_restart=False, pending_restart_reason=()) if is_futile else member
+
+
+def held_by_remote_primary(cluster: Cluster) -> str | None:
+    """Returns which limits no restart in a standby cluster can lower, or None. `LOWER_THERE_FIRST` is what would help."""
+    leader = cluster.leader_member
+    held = [f"{each.name} to {each.new}" for each in (leader.pending_restart_reason if leader else ()) if each.waits]
+    return f"a restart would not lower {', '.join(held)}, because the remote primary has more" if held else None
+
+
+def _shrinks(change: PendingParameter) -> bool:
+    try:
+        return change.name in NOT_BELOW_PRIMARY and parse_int(change.new) < parse_int(change.old)
+    except ValueError:
+        return False
+
+
+def in_vain(changes: Iterable[PendingParameter]) -> bool:
+    """Whether there are changes, and a restart would bring none of them now."""
+    return {each.waits for each in changes} == {True}
+
+
+def has_to_replay(cluster: Cluster, name: str) -> bool:
+    """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
+    return bool(waiting(cluster.member(name))) and not (cluster.leader_member and may_shrink(cluster.leader_member))
+
+
+# --- whether a member has had its turn ------------------------------------------------------------------------------
+#
+# Only a member's own fresh answer shows that. Patroni clears `pending_restart` before it starts the server, answers a second
+# request with "conditions are not satisfied" from then on, and may leave its key at "running" for a `loop_wait`.
+
+
+def with_answers(cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Cluster:
+    """Returns the cluster with the pending restarts that the running members have just reported."""
+
+    def as_answered(member: Member) -> Member:
+        answer = answers.get(member.name)
+        if answer is None or not serves(answer):
+            return member
+        reasons = answer.report.pending_restart_reason or ()
+        return member._replace(pending_restart=bool(answer.report.pending_restart), pending_restart_reason=reasons)
+
+    return cluster._replace(members=tuple(map(as_answered, cluster.members)))
+
+
+def serves(answer: PeerStatus) -> bool:
+    """Returns whether the member's server has just answered a query, and is not being restarted."""
+    return answer.state == State.RUNNING and answer.reachable
+
+
+def longest_start(cluster: Cluster) -> float:
+    """Returns the seconds to wait for a server that somebody else starts.
+
+    Patroni tries a server that does not start once in each cycle, and reports "starting" nearly all the time.
+    """
+    return 6 * cluster.settings.loop_wait
+
+
+def changes(member: Member) -> frozenset[tuple[str, str]]:
+    """Returns the name and new value of each pending change that a standby can try first. It cannot try a lowered limit."""
+    if member.pending_restart and not member.pending_restart_reason:
+        return frozenset({UNNAMED_CHANGE})
+    return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _shrinks(each))
+
+
+def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
+    """Returns whether one of the member's `changes` may come from the cluster's settings, and so concern all members."""
+    return shares(changes(member), [(name, "") for name in _stored_parameters(cluster)])
+
+
+def shares(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
+    """Returns whether two sets of `changes` may concern the same parameter. Members may give a value in different units."""
+    is_unnamed = UNNAMED_CHANGE in (*some, *others)
+    return bool(some and others) and (is_unnamed or not {name for name, _ in some}.isdisjoint(name for name, _ in others))
+
+
+# --- taking turns ---------------------------------------------------------------------------------------------------
+
+
+def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
+    """The turns of the members: standbys by name, then the leader.
+
+    A limit shrinks on the leader first, so the standbys follow it then. One that has other changes too also goes before it:
+    it needs a raised limit before its primary has it, and shows whether a server starts with the rest.
+    """
+    standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
+    leader = [each for each in members if each.name == cluster.leader_name]
+    is_named_by_standbys = bool(leader) and UNNAMED_CHANGE in changes(leader[0]) and any(map(shrinking, standbys))
+    if not leader or not (lowers(leader[0]) or is_named_by_standbys):
+        return (*standbys, *leader)
+    early = [each for each in standbys if changes(each)]
+    return (*early, *leader, *standbys)
+
+
+def restarting(cluster: Cluster) -> frozenset[str]:
+    """Returns the members whose servers restart, or are about to for a schedule."""
+    has_turn = (Stage.CLAIMED, Stage.RESTARTING)
+    return frozenset(each.name for each in cluster.members if each.state == State.RESTARTING or stage(each) in has_turn)
+
+
+def awaited(cluster: Cluster, restarted: Collection[str]) -> list[str]:
+    """Returns those of the members that were seen `restarting` whose restart has not ended. The next one waits for them."""
+    busy = restarting(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
+    return sorted(busy.intersection(restarted))
+
+
+def left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
+    """Returns a member that was seen `restarting`, and is now down or gone. Then no further server is restarted."""
+    running = (each.name for each in cluster.members if each.state == State.RUNNING)
+    return min(set(restarted).difference(running, awaited(cluster, restarted)), default=None)
+
+
+def stage(member: Member) -> Stage | None:
+    """Returns how far the member is in a scheduled restart of several members, if it has one."""
+    return member.scheduled_restart.stage if member.scheduled_restart else None
+
+
+def due_at(restart: ScheduledRestart) -> Wall:
+    """Returns when the restart is due. An invalid time counts as long ago."""
+    at, _ = json_values.timestamp(restart.schedule)
+    return Wall(at.timestamp() if at else 0.0)
+
+
+def taking_part(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
+    """Returns the members that take turns from the same time on as `restart`, and are not done yet."""
+    in_turn = (each for each in cluster.members if stage(each) is not None)
+    return [each for each in in_turn if each.scheduled_restart and due_at(each.scheduled_restart) == due_at(restart)]
+
+
+def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
+    """Returns the `order` of the turns that are left of the earliest scheduled restart of several members."""
+    schedules = {each.name: each.scheduled_restart for each in cluster.members if each.scheduled_restart and stage(each)}
+    if not schedules:
+        return ()
+    turns = [each.name for each in order(cluster, taking_part(cluster, min(schedules.values(), key=due_at)))]
+    for name, restart in schedules.items():
+        if restart.second_turn and turns.count(name) > 1:
+            turns.remove(name)
+    return tuple(turns)

@@ -1,0 +1,60 @@
+"""How a major upgrade stands, as far as the DCS shows it. Pure."""
+
+from pgctl.model.features.upgrade import Step
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.wal import lsns
+from pgctl.primitives.units import show_bytes
+
+
+def lag(cluster: Cluster) -> int | None:
+    """Bytes of WAL that the server of the other version has yet to apply; None if that is unknown.
+
+    Only a primary that runs writes its own position and those of its slots as of one moment.
+    """
+    if not membership.is_leading(cluster.leader_member):
+        return None
+    reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps(slot)), default=None)
+    return None if reached is None else lsns.lag(cluster.status.optime, reached)
+
+
+def keeper_state(cluster: Cluster) -> str:
+    """Says how the member that is kept for a rollback follows, after its name in a sentence."""
+    if cluster.member(cluster.upgrade.keeper) is None:
+        return "is unreachable"
+    if not membership.is_leading(cluster.leader_member):
+        return "has no primary to follow"
+    behind = lag(cluster)
+    return f"is {show_bytes(behind)} behind" if behind else "follows"
+
+
+def progress(cluster: Cluster) -> str | None:
+    """What each member does for the upgrade, and the replication lag; None if there is neither."""
+    parts = [f"{member.name}: {member.upgrade}" for member in cluster.members if member.upgrade is not None]
+    if cluster.upgrade.revocable and cluster.upgrade.step != Step.ORDERED and (behind := lag(cluster)) is not None:
+        parts.append(f"replication lag {show_bytes(behind)}")
+    return "; ".join(parts) or None
+
+
+def lost_primary(cluster: Cluster) -> str | None:
+    """Says how the cluster gets a leader again if the member that it was handed over to is gone; None if that is not so."""
+    plan = cluster.upgrade
+    if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.first) is not None:
+        return None
+    if cluster.member(plan.leader) is None or not (plan.open or plan.keeper):
+        return None
+    how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.first} has"
+    lost = f"{plan.first} is lost with PostgreSQL {plan.to}"
+    return f"{lost}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
+
+
+def note(cluster: Cluster) -> str | None:
+    """A sentence about an upgrade or a rollback that is under way; None if there is none."""
+    plan = cluster.upgrade
+    if (lost := lost_primary(cluster)) is not None or not plan.open:
+        return lost
+    what = f"{'Rollback' if plan.returns else 'Upgrade'} to PostgreSQL {plan.to}"
+    if plan.fault and plan.revocable:
+        return f"{what} is being given up: {plan.fault}"
+    details, end = progress(cluster), ". `pgctl upgrade --cancel` ends it" if plan.revocable else ""
+    return f"{what} under way{f': {details}' if details else ''}{end}"

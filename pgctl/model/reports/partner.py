@@ -1,0 +1,155 @@
+"""What the two clusters of a pair tell each other, and what an agent knows of the other one. Values only."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address, Term
+from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.values import json_values
+from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives.units import Instant
+
+
+class Lag(NamedTuple):
+    """How far the standby cluster is behind, as the primary measures it: in replay, and in WAL that has not arrived."""
+
+    seconds: float = 0.0
+    size: int = 0
+    missing_seconds: float = 0.0
+    missing_size: int = 0
+
+
+class Report(NamedTuple):
+    """What one member says of its cluster. Server and positions are its own, so those of the leader count."""
+
+    pair_id: str
+    cluster: str
+    member: str
+    term: Term = Term()
+    reads_dcs: bool = False
+    """Whether the term is the one that is stored now. Otherwise it is the last that the member has read."""
+    leader: str = ""
+    members: Mapping[str, Address] = MappingProxyType({})
+    running: int = 0
+    """How many of the members run."""
+    proxy: Proxy = Proxy()
+    accepts_writes: bool = False
+    streams: bool = False
+    is_fenced: bool = False
+    """It knows that the term names the other cluster, and neither its server nor the leader's is a primary any more."""
+    cleared_ago: float | None = None
+    """Seconds since it last had evidence that its cluster is the primary one; None if it has none."""
+    obstacle: str = ""
+    """Why its cluster could not take part in a planned switch now."""
+    requests: int = 0
+    withdrawn: str = ""
+    """How many switches were requested there, and why the last request was withdrawn."""
+    version: int = 0
+    timeline: int = 0
+    received: Lsn = Lsn(0)
+    replayed: Lsn = Lsn(0)
+    last_commit: str = ""
+    """When the last commit that it has replayed was made."""
+    kept_from: Lsn = Lsn(0)
+    """From where it keeps WAL for the standby cluster."""
+    lag: Lag | None = None
+    repositories: tuple[str, ...] = ()
+    """The hashes of the keys of its first and its second backup repository."""
+    highest_timeline: int = 0
+    """The highest one that it knows of in those repositories, of whichever cluster."""
+    settings: Mapping[str, object] | None = None
+    """`/config`, from the leader of the primary cluster."""
+    findings: Mapping[str, object] | None = None
+    """What its trials have found, as `member_report.write_own` writes it."""
+    hazard: str = ""
+    """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
+    logical_slots: tuple[str, ...] = ()
+    """Those of its server. They do not move to the other site."""
+    from_repository: str = ""
+    """How far its emergency promotion is with the WAL in the backup repositories, and afterwards what was left there."""
+
+    @property
+    def leads(self) -> bool:
+        return self.reads_dcs and self.leader == self.member
+
+
+class Contact(NamedTuple):
+    """What this agent has heard of the partner. It is kept in memory only, so that a restarted agent has to ask."""
+
+    pair_id: str = ""
+    report: Report | None = None
+    """The last report of the partner's leader, or of another member if that one does not answer."""
+    heard_at: Instant | None = None
+    asked_since: Instant | None = None
+    """Since when this agent has asked without an answer."""
+    failure: str = ""
+    """Why it got none."""
+    highest: Term | None = None
+    """The highest term that any member of the partner has reported."""
+    highest_at: Instant | None = None
+    """When that was first heard."""
+    vouched_at: Instant | None = None
+    """When the partner, another member or an operator last confirmed that this cluster is the primary one."""
+    own: Report | None = None
+    """What this member last reported."""
+
+
+class Link(NamedTuple):
+    """A contact as a member's status shows it."""
+
+    own: Report
+    partner: Report | None = None
+    silent_for: float = 0.0
+    """Seconds since the partner last answered, or since it was first asked."""
+    failure: str = ""
+
+
+def read_report(value: object) -> Report | None:
+    """Returns None unless the value names a pair and has a term."""
+    document = json_values.fields(value)
+    term = pair_setting.read_term(document.get("term"))
+    if term is None or not json_values.text(document.get("pair_id")):
+        return None
+    lag = json_values.mapping(document.get("lag"))
+    return json_values.record(
+        Report,
+        document,
+        term=term,
+        members=pair_setting.read_members(document.get("members")),
+        proxy=pair_setting.read_proxy(document.get("proxy")),
+        cleared_ago=json_values.seconds(document.get("cleared_ago")),
+        lag=None if lag is None else json_values.record(Lag, lag),
+        settings=json_values.mapping(document.get("settings")),
+        findings=json_values.mapping(document.get("findings")),
+    )
+
+
+def write_report(report: Report) -> dict[str, object]:
+    """Leaves out empty fields, except those in which 0 differs from unknown."""
+    plain = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
+    lag = None if report.lag is None else report.lag._asdict()
+    exact = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
+    return {**plain, **{name: value for name, value in exact.items() if value is not None}}
+
+
+def link_of(contact: Contact, now: Instant) -> Link | None:
+    """Returns None if this member has had no reason to talk to a partner."""
+    if contact.own is None:
+        return None
+    since = contact.asked_since if contact.heard_at is None else contact.heard_at
+    return Link(contact.own, contact.report, 0.0 if since is None else max(0.0, now - since), contact.failure)
+
+
+def write_link(link: Link) -> dict[str, object]:
+    """Leaves out the settings, which may hold secrets."""
+    reports = {"own": link.own, "partner": link.partner}
+    shown = {name: write_report(report._replace(settings=None)) for name, report in reports.items() if report is not None}
+    return {**shown, "silent_for": round(link.silent_for, 3), "failure": link.failure}
+
+
+def read_link(value: object) -> Link | None:
+    document = json_values.fields(value)
+    own = read_report(document.get("own"))
+    return None if own is None else json_values.record(Link, document, own=own, partner=read_report(document.get("partner")))

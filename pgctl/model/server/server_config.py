@@ -1,0 +1,216 @@
+"""The desired state of a server: whom it follows, which names must confirm, which slots exist.
+
+`ha` decides these values; `postgresql` turns them into files and statements. They hold no path and no password.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl.model.members.member import nothing
+from pgctl.model.server.permissions import Permission
+from pgctl.model.server.server_state import KeptNames, WalEnd
+from pgctl.model.wal.history import History
+from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
+
+LITTLE_WAL = 16 * 1024**2
+"""Bytes of WAL that are not worth giving up a slot for: one segment of the usual size."""
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """A server to stream or clone from.
+
+    A `remote` server is outside this cluster, and a standby cluster follows it. Slots are then created on it, and `host` may
+    be a comma-separated list, from which the writable host is chosen.
+    """
+
+    name: str
+    host: str
+    port: int
+    slot: str | None = None
+    database: str = "postgres"
+    remote: bool = False
+    foreign_configuration: bool = False
+    """Its configuration files must not take effect in a clone."""
+
+
+class Replacement(NamedTuple):
+    """How a clone treats the data that it replaces."""
+
+    reason: str
+    wal_end: WalEnd | None = None
+    """The data are kept until the clone has WAL up to here."""
+    loss_accepted: bool = False
+    """An operator allows them to be removed even if the source cannot be read to its end."""
+    permission: Permission | None = None
+    """With it they are deleted before the clone if they cannot be kept. Without it they never are."""
+
+
+class KnownTimelines(NamedTuple):
+    """The cluster's timeline history according to the DCS, and the highest timeline that a leader may have opened."""
+
+    line: TimelineHistory
+    newest: int
+
+
+@dataclass(frozen=True, slots=True)
+class ServerConfig:
+    """The wanted configuration. `standby` False means: no recovery settings, no signal file.
+
+    A standby without `upstream` replays what it has and what restore_command brings. `postgresql` is the dynamic
+    section of `/config`; `postgresql.options` merges it with the host's own section. `sync_names` None leaves
+    synchronous_standby_names to the operator's own parameter; "" removes it.
+    """
+
+    standby: bool = True
+    upstream: Upstream | None = None
+    withheld: Upstream | None = None
+    """The standby gets this upstream once its agent has compared the two servers. Nothing is written for it."""
+    held_back: bool = False
+    """The data is marked as one that must get no WAL, because pg_resetwal was run on its upstream."""
+    sync_names: str | None = None
+    hot_standby_feedback: bool = False
+    sync_slots: bool = False
+    """The standby's server keeps failover slots in step (PostgreSQL 17), unless the operator says otherwise."""
+    confirm_slots: tuple[str, ...] = ()
+    """Physical slots whose standbys must have a change before a logical consumer gets it (PostgreSQL 17)."""
+    copy_slots: tuple[str, ...] = ()
+    """Logical slots that a standby is given before it starts, copied from `leader`, where it cannot make them itself."""
+    leader: Upstream | None = None
+    member_slots: tuple[str, ...] = field(default=(), compare=False)
+    """Slots whose WAL is given up if the server could not start otherwise, as its disk is full."""
+    closed: bool = False
+    """Only the agents' roles may log in, and sessions begin read-only."""
+    read_only: bool = False
+    """Sessions begin read-only, so that libpq tries its next host. Commits wait for `sync_names` by default."""
+    archive: bool = True
+    """If false, WAL is kept and archived once this is true again."""
+    discard_log: bool = False
+    """WAL is never archived, because no server must be restored from it."""
+    postgresql: Mapping[str, object] = field(default_factory=nothing)
+    restore_command: str | None = None
+    archive_cleanup_command: str | None = None
+    recovery_min_apply_delay: str | None = None
+    archive_tells_timelines: bool = False
+    """The timelines are a remote primary's, so the archive knows them and the DCS does not."""
+    timelines: KnownTimelines | None = field(default=None, compare=False)
+    """The cluster's timelines, if known, for a standby that starts."""
+    archive_line: int = 0
+    """The cluster's timeline, for a standby that follows only an archive without history files."""
+    create_replica_methods: tuple[str, ...] | None = None
+    """How data is cloned; None leaves it to the host's own list."""
+    settings: Mapping[str, object] | None = None
+    """`/config`, of which a copy is kept beside the data; None leaves the copy as it is."""
+    last_promotion: History | None = None
+    """The last line of `/history`, which is kept there too; None leaves it as it is."""
+    kept_names: KeptNames | None = None
+    """Likewise the names in `/sync` and `/status`."""
+
+
+class OverriddenSetting(NamedTuple):
+    """A parameter or key of the cluster's settings that has another value on a member. `reason` holds no secret."""
+
+    name: str
+    reason: str
+
+
+class ChangeForecast(NamedTuple):
+    """What a change of the cluster's settings would do to one server."""
+
+    needs_restart: tuple[str, ...] = ()
+    overridden: tuple[OverriddenSetting, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class WantedSlot:
+    """A slot to create: physical with WAL reserved at once, or logical in its database."""
+
+    name: str
+    type: str = "physical"
+    database: str | None = None
+    plugin: str | None = None
+    failover: bool = False
+    """PostgreSQL 17: standbys keep it in step."""
+
+
+@dataclass(frozen=True, slots=True)
+class SlotPlan:
+    """Changes to slots, each harmless when repeated; done in the order drop, create, advance. `notes` are for people.
+
+    `clear_xmin` are slots that are to hold back vacuum no more. `give_up` are those of `advance` whose members still
+    need the WAL.
+    """
+
+    drop: tuple[str, ...] = ()
+    create: tuple[WantedSlot, ...] = ()
+    advance: tuple[tuple[str, Lsn], ...] = ()
+    notes: tuple[str, ...] = ()
+    clear_xmin: tuple[str, ...] = ()
+    give_up: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class LogicalPlan:
+    """Work on logical slots, which can take long: `create`, `advance` to a position, `make_failover`.
+
+    `read_xmins` are the slots whose catalog_xmin is read on `leader`. `check_copyable` are checked for whether they can be
+    copied from there, and `check_failover` for whether they are failover slots there. `make_synced` are this standby's own
+    slots that are to be replaced by synchronized ones.
+    """
+
+    create: tuple[WantedSlot, ...] = ()
+    advance: tuple[tuple[WantedSlot, Lsn], ...] = ()
+    make_failover: tuple[str, ...] = ()
+    read_xmins: tuple[str, ...] = ()
+    check_copyable: tuple[str, ...] = ()
+    check_failover: tuple[str, ...] = ()
+    leader: Upstream | None = None
+    make_synced: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class LogicalResult:
+    """The result of a LogicalPlan.
+
+    `xmins` has the leader's catalog_xmin for each slot. `broken` has the slots that are unusable on this server, each with
+    its confirmed position. A restart would bring the `copyable` slots. `failover` and `not_failover` sort the leader's
+    slots.
+    """
+
+    xmins: tuple[tuple[str, int], ...] = ()
+    broken: tuple[tuple[str, Lsn | None], ...] = ()
+    copyable: tuple[str, ...] = ()
+    failover: tuple[str, ...] = ()
+    not_failover: tuple[str, ...] = ()
+
+
+class StopMode(StrEnum):
+    SMART = "smart"
+    FAST = "fast"
+    IMMEDIATE = "immediate"
+
+
+class LogicalSlotMethod(StrEnum):
+    """How a standby gets a logical slot of the leader."""
+
+    COPIED = "copied"  # its file is copied while the standby is down
+    CREATED = "created"  # the standby creates its own
+    SYNCHRONIZED = "synchronized"  # by PostgreSQL
+
+
+def has_failover_slots(version: int) -> bool:
+    """Whether a server of this server_version_num keeps the leader's failover slots in step itself (PostgreSQL 17)."""
+    return version >= 170000
+
+
+def logical_slot_method(version: int, *, synchronized: bool) -> LogicalSlotMethod:
+    """The best method of this server_version_num; `synchronized`: PostgreSQL's own may be used.
+
+    From 16 on a standby can decode, and so create logical slots.
+    """
+    if synchronized and has_failover_slots(version):
+        return LogicalSlotMethod.SYNCHRONIZED
+    return LogicalSlotMethod.CREATED if version >= 160000 else LogicalSlotMethod.COPIED

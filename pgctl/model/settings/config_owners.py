@@ -1,0 +1,101 @@
+"""Who may change which key of `/config`. Every write that is not a step of a pair's protocol is checked here. Pure.
+
+    key                                                     owner
+    `pair`                                                  the protocol
+    in a pair, whom `standby_cluster` follows, if anybody   the protocol
+    `OWN_SETTINGS` and `postgresql.poolers`                 the operator of this cluster
+    all others                                              in a pair the operator of the primary cluster
+
+The protocol's keys decide which site accepts writes. So each write compares the revision against which it was checked.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from pgctl.model.settings import secret_settings, settings_table
+from pgctl.model.settings.pair_setting import OWN_SETTINGS, SLOT, Pair, Step
+from pgctl.model.values import json_values, merge
+from pgctl.primitives.errors import RequestRefused
+
+Document = Mapping[str, object]
+
+_ROLE = ("pair", "standby_cluster")
+_UPSTREAM = ("host", "port", "primary_slot_name")
+
+
+class Change(Enum):
+    """The kinds of writes."""
+
+    EDIT = auto()  # an operator means every difference
+    REPLACEMENT = auto()  # an operator supplies all settings, and may leave out the protocol's keys
+    UNPAIRING = auto()  # an operator ends the pair
+    RECONCILIATION = auto()  # pgctl derives or restores settings, which never changes the cluster's role
+    PROTOCOL = auto()
+
+
+def kind_of_patch(patch: Document) -> Change:
+    return Change.UNPAIRING if "pair" in patch and patch["pair"] is None else Change.EDIT
+
+
+def permitted(stored: Document | None, wanted: Document, change: Change) -> Document:
+    """Returns the document to write in the place of `stored`.
+
+    Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
+    """
+    if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # pgctl itself never starts from hidden settings
+        wanted = secret_settings.restore(wanted, stored or {})
+    if stored is None or change is Change.PROTOCOL:
+        return wanted
+    role = {key: stored[key] for key in _ROLE if key in stored}
+    if change is Change.RECONCILIATION:
+        return {key: value for key, value in wanted.items() if key not in _ROLE} | role
+    pair = settings_table.read(role)[0].pair
+    if pair is None:
+        if wanted.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
+            raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
+        return wanted
+    if change is Change.UNPAIRING:
+        if pair.step is not Step.SETTLED:
+            raise _refusal("a change of roles is under way", "`pgctl status` names its next step.")
+        return _without_slot_of_pair(wanted)
+    document = {**role, **wanted} if change is Change.REPLACEMENT else wanted
+    _check_owners(pair, stored, document)
+    return {**document, "pair": stored["pair"]}  # `merge.same` takes "1" for 1
+
+
+def _without_slot_of_pair(document: Document) -> Document:
+    """That slot ends with the pair. A standby cluster that still asked for it could never connect again."""
+    if json_values.fields(document.get("standby_cluster")).get("primary_slot_name") != SLOT:
+        return document
+    return merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})[0]
+
+
+def _check_owners(pair: Pair, stored: Document, wanted: Document) -> None:
+    if not merge.same(stored["pair"], wanted.get("pair")):
+        hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
+        raise _refusal("the agents keep the setting pair", hint)
+    if not merge.same(_upstream(stored), _upstream(wanted)):
+        hint = "Use `pgctl switchover --to-cluster`, or in an emergency `pgctl promote-cluster`."
+        raise _refusal(f"in the pair with {pair.partner}, the agents decide whom standby_cluster follows", hint)
+    before = shared(stored)
+    after = shared(wanted)
+    edited = sorted(key for key in {*before, *after} if not merge.same(before.get(key), after.get(key)))
+    if edited and not pair.is_primary:
+        hint = f"Run this on a member of {pair.partner}."
+        raise _refusal(f"this cluster gets {', '.join(edited)} from {pair.partner}", hint)
+
+
+def shared(document: Document) -> dict[str, object]:
+    """Returns the settings that a standby cluster takes from its partner."""
+    section = {key: value for key, value in json_values.fields(document.get("postgresql")).items() if key != "poolers"}
+    others = {key: value for key, value in document.items() if key not in (*OWN_SETTINGS, "postgresql")}
+    return others | ({"postgresql": section} if section else {})
+
+
+def _upstream(document: Document) -> Document | None:
+    section = json_values.fields(document.get("standby_cluster"))
+    return {key: section.get(key) for key in _UPSTREAM} if section else None
+
+
+def _refusal(why: str, hint: str) -> RequestRefused:
+    return RequestRefused(f"nothing was stored: {why}", hint=hint)

@@ -1,0 +1,24 @@
+"""Which memory settings a host cannot hold. PostgreSQL accepts them, and fails at its next start or in a query. Pure."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+from pgctl.model.members.member import RejectedParameter
+from pgctl.primitives.units import parse_bytes, show_bytes
+
+_UNITS = {
+    "shared_buffers": 8192, "temp_buffers": 8192, "wal_buffers": 8192, "min_dynamic_shared_memory": 1024**2,
+    "work_mem": 1024, "maintenance_work_mem": 1024, "autovacuum_work_mem": 1024, "logical_decoding_work_mem": 1024,
+}  # fmt: skip
+"""The bytes that a bare number counts."""
+_USABLE = 0.9
+"""The system and the server's processes need the rest."""
+
+
+def too_large(parameters: Mapping[str, object], memory: int) -> Iterator[RejectedParameter]:
+    """The parameters of which each alone takes more than a host with `memory` bytes can give; none if that is 0."""
+    for name, value in parameters.items():
+        unit, text = _UNITS.get(name.lower(), 0), str(value).strip()
+        with suppress(ValueError):  # the server names a value that is no size
+            if memory and unit and parse_bytes(text) * (1 if text[-1:].isalpha() else unit) > memory * _USABLE:
+                yield RejectedParameter(name, text, f"too large for a host with {show_bytes(memory)} of memory")

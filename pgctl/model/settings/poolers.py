@@ -1,0 +1,34 @@
+"""The PgBouncers in front of the cluster, as `postgresql.poolers` names them: `host:port/database`. Pure."""
+
+from typing import NamedTuple
+
+from pgctl.model.values import addresses
+from pgctl.primitives import quoting
+
+PORT = 6432
+"""PgBouncer's own default."""
+
+
+class Pooler(NamedTuple):
+    """One database of a PgBouncer, or all of them if `database` is empty."""
+
+    host: str
+    port: int = PORT
+    database: str = ""
+
+    def __str__(self) -> str:
+        return addresses.join(self.host, self.port) + (f"/{self.database}" if self.database else "")
+
+
+def read(text: object) -> Pooler | None:
+    """`host`, `host:port` or `host:port/database`; None when it is none of them."""
+    address, slash, database = text.strip().partition("/") if isinstance(text, str) else ("", "", "")
+    place = addresses.split(address, PORT)
+    return None if place is None or (slash and not database) else Pooler(*place, database)
+
+
+def error(text: object) -> str | None:
+    """What is wrong with an entry; None if nothing is."""
+    if read(text):
+        return None
+    return f'"{quoting.without_secrets(str(text))}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'

@@ -1,0 +1,312 @@
+"""The table of keys in a `postgresql` section: where each may be set, its shape, its meaning.
+
+It is for checking what a person wrote; `postgresql.options` reads the values.
+"""
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from pgctl.model.settings import managed_parameters, parameter_names, poolers
+from pgctl.model.values import hba_lines, json_values
+from pgctl.primitives import quoting, spelling
+from pgctl.primitives.units import parse_bool, parse_duration
+
+SHAPES: dict[str, tuple[type, ...]] = {
+    "text": (str, int, float),
+    "number": (str, int, float),
+    "boolean": (bool, str, int),
+    "list": (list, tuple),
+    "mapping": (dict,),
+    "options": (list, tuple, dict),
+    "names": (str, list, tuple, dict),
+    "any": (object,),
+}
+"""Shape → types whose values have it."""
+
+
+class PostgresqlKey(NamedTuple):
+    """`scope`: L local file only, D in the DCS only, B both (the local one wins)."""
+
+    name: str
+    scope: str
+    shape: str
+    meaning: str
+
+
+ROLES = ("primary", "replica", "standby_leader")
+"""Roles of a server that may have parameters and lines of their own: `parameters_<role>`, `pg_hba_<role>`."""
+
+TABLE: tuple[PostgresqlKey, ...] = (
+    PostgresqlKey("listen", "L", "text", "the addresses and the port on which the server listens, as addr[,addr...]:port"),
+    PostgresqlKey("connect_address", "L", "text", "the host:port at which other members reach this server"),
+    PostgresqlKey("proxy_address", "L", "text", "the host:port of a pooler or proxy in front of this server"),
+    PostgresqlKey("data_dir", "L", "text", "the data directory"),
+    PostgresqlKey(
+        "config_dir", "L", "text", "the directory of postgresql.conf; by default the one that the server already uses"
+    ),
+    PostgresqlKey("config_base_name", "B", "text", "the name of the main configuration file, without .conf"),
+    PostgresqlKey("bin_dir", "B", "text", "the directory of PostgreSQL's binaries; by default the agent searches PATH"),
+    PostgresqlKey("bin_name", "B", "mapping", "the names of PostgreSQL's binaries, if they are not the usual ones"),
+    PostgresqlKey("database", "B", "text", "the database to which the agent connects"),
+    PostgresqlKey("pgpass", "L", "text", "the password file that the agent writes for the PostgreSQL binaries"),
+    PostgresqlKey("krbsrvname", "B", "text", "the Kerberos service name"),
+    PostgresqlKey("use_unix_socket", "B", "boolean", "connect to the local server through its Unix socket"),
+    PostgresqlKey("use_unix_socket_probe", "B", "boolean", "let the probe log in through the Unix socket, while that works"),
+    PostgresqlKey("use_unix_socket_repl", "B", "boolean", "open local replication connections through the Unix socket"),
+    PostgresqlKey("custom_conf", "B", "text", "a file that postgresql.conf includes instead of postgresql.base.conf"),
+    PostgresqlKey("parameters", "B", "mapping", "parameters of PostgreSQL"),
+    *(PostgresqlKey(f"parameters_{role}", "B", "mapping", f"server parameters of a {role}") for role in ROLES),
+    PostgresqlKey("pg_hba", "B", "list", "the lines of pg_hba.conf"),
+    *(PostgresqlKey(f"pg_hba_{role}", "B", "list", f"lines of pg_hba.conf on a {role}") for role in ROLES),
+    PostgresqlKey("pg_ident", "B", "list", "the lines of pg_ident.conf"),
+    *(PostgresqlKey(f"pg_ident_{role}", "B", "list", f"lines of pg_ident.conf on a {role}") for role in ROLES),
+    PostgresqlKey("recovery_conf", "B", "mapping", "the recovery parameters of a standby, such as restore_command"),
+    PostgresqlKey("pg_ctl_timeout", "B", "number", "how many seconds the agent waits for the server to start"),
+    PostgresqlKey("use_pg_rewind", "B", "boolean", "rewind a server whose data have diverged, instead of cloning it again"),
+    PostgresqlKey("rewind", "B", "options", "options for pg_rewind"),
+    PostgresqlKey(
+        "remove_data_directory_on_rewind_failure",
+        "B",
+        "boolean",
+        "clone the member again if pg_rewind fails; on unless it is set to `false`",
+    ),
+    PostgresqlKey(
+        "remove_data_directory_on_diverged_timelines",
+        "B",
+        "boolean",
+        "clone the member again if its data have diverged and cannot be rewound; on unless it is set to `false`",
+    ),
+    PostgresqlKey("use_slots", "D", "boolean", "keep a replication slot for each standby"),
+    PostgresqlKey(
+        "create_replica_methods",
+        "B",
+        "names",
+        "the methods by which the agent clones a member; it tries them in turn until one works",
+    ),
+    PostgresqlKey("create_replica_method", "B", "names", "old name of create_replica_methods"),
+    PostgresqlKey("basebackup", "B", "options", "options for pg_basebackup"),
+    PostgresqlKey(
+        "backup_directory", "B", "text", "the directory with your own backups from pg_basebackup, each in a subdirectory"
+    ),
+    PostgresqlKey("backup_repository", "D", "text", "where the cluster keeps its backups; `pgctl backup enable` sets it"),
+    PostgresqlKey(
+        "backup_second_repository", "D", "text", "the second place for the backups; `pgctl backup enable --second` sets it"
+    ),
+    PostgresqlKey("callbacks", "B", "mapping", "the commands that the agent runs when the server's state or role changes"),
+    PostgresqlKey("pre_promote", "B", "text", "a command that must succeed before a promotion"),
+    PostgresqlKey("before_stop", "B", "text", "a command that the agent runs before it stops the server"),
+    PostgresqlKey(
+        "poolers", "B", "list", "the PgBouncers, as host:port/database, that the agent pauses while the primary moves"
+    ),
+    PostgresqlKey("authentication", "L", "mapping", "the database roles that the agent uses"),
+    PostgresqlKey("replication", "L", "mapping", "old place of authentication.replication"),
+    PostgresqlKey("superuser", "L", "mapping", "old place of authentication.superuser"),
+    PostgresqlKey("pg_rewind", "L", "mapping", "old place of authentication.rewind"),
+    PostgresqlKey("name", "L", "text", "old place of the member's name"),
+)
+KEYS: Mapping[str, PostgresqlKey] = {key.name: key for key in TABLE}
+IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == "L")
+
+PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
+"""The keys that hold server parameters."""
+
+_FROM_LISTEN = "it follows from postgresql.listen in each member's own file"
+_BY_AGENT = "the agent chooses what a standby follows"
+_IGNORED_PARAMETERS = {
+    "port": _FROM_LISTEN,
+    "listen_addresses": _FROM_LISTEN,
+    "cluster_name": "it follows from scope in each member's own file",
+    "data_directory": "it follows from postgresql.data_dir in each member's own file",
+    "config_file": "it follows from postgresql.config_dir in each member's own file",
+    "primary_conninfo": f"{_BY_AGENT}; a remote primary belongs to standby_cluster",
+    "primary_slot_name": f"{_BY_AGENT}; a remote primary's slot belongs to standby_cluster",
+    "trigger_file": "use `pgctl failover` to promote a standby",
+}
+_NOT_BY_ROLE = ("hba_file", "ident_file", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
+
+_METHOD_FLAGS = ("no_leader", "no_params", "keep_data")
+_HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
+_HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
+_HBA_ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
+"""An address without a prefix length. Its mask follows in the next field."""
+_HBA_METHODS = frozenset({
+    "trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam",
+    "bsd", "oauth",
+})  # fmt: skip
+
+
+def replica_methods(value: object) -> tuple[str, ...]:
+    """The names in `create_replica_methods`: a list or comma text, or a mapping of names to the methods' own options."""
+    names = value.split(",") if isinstance(value, str) else value if isinstance(value, (list, tuple, Mapping)) else ()
+    return tuple(name for each in names if each is not None and (name := str(each).strip()))
+
+
+def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """A section with only the server parameters that `after` adds or changes."""
+    changed = {}
+    for key in PARAMETERS:
+        old, new = before.get(key), after.get(key)
+        if isinstance(new, Mapping):
+            known = old if isinstance(old, Mapping) else {}
+            changed[key] = {name: value for name, value in new.items() if value is not None and known.get(name) != value}
+    return {key: section for key, section in changed.items() if section}
+
+
+def parameter_patch(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """Returns a section with the server parameters that `after` adds or changes, and with null for those that it removes."""
+    patch: dict[str, object] = {}
+    for key in PARAMETERS:
+        old = json_values.fields(before.get(key))
+        new = json_values.fields(after.get(key))
+        if changed := {name: new.get(name) for name in (*old, *new) if old.get(name) != new.get(name)}:
+            patch[key] = changed
+    return patch
+
+
+def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """A section with only the lists for pg_hba.conf that `after` adds or changes."""
+    return {key: lines for key, lines in after.items() if str(key).startswith("pg_hba") and lines != before.get(key)}
+
+
+def changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """Returns a section with the other keys that `after` adds or changes, as far as a member's own file may replace them."""
+    shared = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
+    return {key: after[key] for key in shared if after.get(key) not in (None, before.get(key))}
+
+
+def why_ignored(key: str, name: str, value: object) -> str | None:
+    """Returns why no member takes a parameter from that key of the cluster's settings, or None. `name` is in lower case."""
+    if name in _IGNORED_PARAMETERS:
+        return _IGNORED_PARAMETERS[name]
+    if name.startswith("recovery_target") and (name, value) != ("recovery_target_timeline", "latest"):
+        return "a standby replays all WAL; `pgctl recover` recovers to a target"
+    if key.startswith("parameters_") and (name in managed_parameters.NAMES or name in _NOT_BY_ROLE):
+        return "it cannot depend on the role, and belongs to postgresql.parameters"
+    return None
+
+
+def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    for key in PARAMETERS:
+        for name, value in json_values.fields(written.get(key)).items():
+            if value is not None and (why := why_ignored(key, str(name).lower(), value)):
+                yield key, f'{name} = "{quoting.of_setting(str(name), str(value))}" has no effect: {why}'
+
+
+def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
+    """A sentence for each key that is not known, with the nearest one that is."""
+    return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)
+
+
+def place_of(key: str, settings: Collection[str]) -> str | None:
+    """The right place for a key that was written at the wrong level of the cluster's settings; None if unknown."""
+    if key.lower() in managed_parameters.NAMES or key in parameter_names.NAMES:
+        return "postgresql.parameters"
+    if key in settings:
+        return "the top level"
+    return "postgresql" if key in KEYS and KEYS[key].scope != "L" else None
+
+
+def shape_error(value: object, shape: str) -> str | None:
+    """What is wrong with a value's shape; None if nothing is. Null deletes a key and fits everywhere."""
+    if value is None or isinstance(value, SHAPES[shape]):
+        return None
+    article = "an" if shape == "options" else "a"
+    return f"must be {article} {shape}, not {_shape_of(value)}"
+
+
+def unreadable_values(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yields (key, what is wrong) for each word in place of a boolean or a number, such as `ture`.
+
+    The agent would silently take such a word for false, or for the default.
+    """
+    for name, value in written.items():
+        shape = KEYS[name].shape if name in KEYS else None
+        if shape == "boolean" and _is_no_boolean(value):
+            yield name, f"must be true or false, not {_shape_of(value)}"
+        elif shape == "number" and isinstance(value, str) and value and not _is_duration(value):
+            yield name, f"must be a number of seconds, not {_shape_of(value)}"
+        elif shape is None and isinstance(value, Mapping):  # the section of a method in create_replica_methods
+            flags = [flag for flag in _METHOD_FLAGS if _is_no_boolean(value.get(flag))]
+            yield from ((f"{name}.{flag}", f"must be true or false, not {_shape_of(value[flag])}") for flag in flags)
+
+
+def _is_no_boolean(value: object) -> bool:
+    return isinstance(value, (str, int)) and value != "" and parse_bool(value) is None
+
+
+def _is_duration(text: str) -> bool:
+    try:
+        parse_duration(text)
+    except ValueError:
+        return False
+    return True
+
+
+def errors(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
+    """(key, what is wrong) for a section of the local file, or (`local` False) of the DCS, in the order written.
+
+    `settings` are the names of the cluster's settings, which people often write here by mistake.
+    """
+    named = replica_methods(written.get("create_replica_methods") or written.get("create_replica_method"))
+    result = []
+    for name, value in written.items():
+        key = KEYS.get(name)
+        if key is None and (place := place_of(str(name), settings)) is not None:
+            if local and (place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES):
+                place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"
+            result.append((name, f"has no effect here: it belongs to {place}"))
+        elif key is None:
+            if name not in named and not (isinstance(value, Mapping) and "command" in value):
+                result.append((name, f"unknown key{spelling.in_brackets(str(name), KEYS)}"))
+        elif key.scope == ("D" if local else "L"):
+            where = "in the cluster's settings" if local else "in each member's own file"
+            result.append((name, f"has no effect here: it is set {where}"))
+        elif (wrong := shape_error(value, key.shape)) is not None:
+            result.append((name, wrong))
+        elif key.shape == "names" and isinstance(value, Mapping):
+            result.append(
+                (name, f"is a mapping: its names are the methods, in this order: {', '.join(replica_methods(value))}")
+            )
+        elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
+            result.append((name, f"item {value.index(None) + 1} is empty and is left out"))
+        elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
+            line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
+            result.extend((name, f"{_quoted(line)}: {wrong}") for line, wrong in line_errors if wrong is not None)
+        elif name == "poolers" and isinstance(value, (list, tuple)):
+            result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
+    if local:
+        return tuple(result)  # `config.build` warns of its unreadable values
+    return (*result, *unreadable_values(written), *_ignored_parameters(written))
+
+
+def has_wrong_shape(name: str, value: object) -> bool:
+    """Returns whether a key of the local file has a value that the agent cannot use at all, such as a list for a text."""
+    key = KEYS.get(name)
+    return key is not None and key.scope != "D" and shape_error(value, key.shape) is not None
+
+
+def _shape_of(value: object) -> str:
+    if isinstance(value, Mapping):
+        return "a mapping"
+    return "a list" if isinstance(value, (list, tuple)) else _quoted(str(value))
+
+
+def _quoted(text: str) -> str:
+    return f'"{quoting.without_secrets(text)}"'
+
+
+def hba_error(line: str) -> str | None:
+    """An obvious error in a line of pg_hba.conf; None if it has none, or is too complex. The server reports the rest.
+
+    Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
+    """
+    words = hba_lines.fields(line)
+    if not words or words[0] in _HBA_INCLUDES or '"' in line or any(re.search(r",(\s|$)", word) for word in words):
+        return None
+    if words[0] not in _HBA_TYPES:
+        return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"
+    method = 3 if words[0] == "local" else 5 if len(words) > 3 and re.match(_HBA_ADDRESS, words[3]) else 4
+    if len(words) <= method:
+        return "has too few fields"
+    return None if words[method] in _HBA_METHODS else f"{_quoted(words[method])} is no authentication method"

@@ -1,0 +1,81 @@
+"""The setting `proxy`: which hosts run the proxies of `pgctl setup --proxy`, and which address they share. Pure.
+
+Root's files are made from these values, so `read` lets only names, addresses and numbers through.
+"""
+
+import ipaddress
+import re
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pgctl.model.settings import poolers, postgresql_section
+from pgctl.model.values import json_values
+from pgctl.primitives.units import parse_bool
+
+WRITE_PORT, READ_PORT, MEMBER_PORT, HEALTH_PORT, POOLER_PORT = 5000, 5001, 5002, 5003, poolers.PORT
+READ_CHECK = "/replica?lag=64MB&lag_time=5s"
+"""The health check of the read port. The limit in bytes is for a standby that has just come back with old data."""
+READ_BALANCE = """\
+    # A request to cancel a query is a second connection, which must reach the session's server. So the client's address
+    # chooses the standby. If the choice has changed since the client's last login, the table still knows the former one.
+    balance source
+    hash-type consistent
+    stick-table type ipv6 size 100k
+    acl cancels req.payload(4,4) -m bin 04d2162e
+    tcp-request inspect-delay 5s
+    tcp-request content accept if { req.len ge 8 }
+    stick match src if cancels
+    stick store-request src unless cancels"""
+"""How HAProxy spreads the clients of the read port, in the file of `pgctl setup` and in that of `pgctl haproxy`."""
+_NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?"
+
+
+class Proxy(NamedTuple):
+    hosts: Mapping[str, str] = MappingProxyType({})
+    """Member name → address."""
+    virtual_address: str = ""
+    pooler: bool = False
+    names: tuple[str, ...] = ()
+    """Further names and addresses for the certificates, such as that of a cloud's load balancer."""
+    router_id: int = 0
+    """VRRP's number of the address; 0 takes the address's last byte."""
+
+    @property
+    def entries(self) -> tuple[str, ...]:
+        """The addresses to which clients connect."""
+        return (self.virtual_address,) if self.virtual_address else tuple(self.hosts.values())
+
+
+def read(value: object) -> Proxy:
+    """Raises ValueError with the rest of a sentence that begins with the setting's name."""
+    if not isinstance(value, Mapping) or not isinstance(hosts := value.get("hosts") or {}, Mapping):
+        raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
+    if unknown := postgresql_section.unknown(value, Proxy._fields):
+        raise ValueError(f"has an {unknown[0]}")
+    pooler, router_id = parse_bool(str(value.get("pooler") or False)), json_values.integer(value.get("router_id") or 0)
+    if pooler is None:
+        raise ValueError("must have true or false as pooler")
+    if router_id is None or not 0 <= router_id <= 255:
+        raise ValueError("must have a number from 1 to 255 as router_id")
+    return Proxy(
+        {_name(name): address(hosts[name]) for name in sorted(hosts, key=str)},
+        address(value["virtual_address"]) if value.get("virtual_address") else "",
+        pooler,
+        tuple(address(each) if ":" in each else _name(each) for each in json_values.listed(value.get("names"))),
+        router_id,
+    )
+
+
+def address(value: object) -> str:
+    """An IP address in its usual spelling. Raises ValueError as `read` does."""
+    try:
+        return str(ipaddress.ip_address(ipaddress.ip_address(str(value)).packed))  # without a zone, which is any text
+    except ValueError:
+        raise ValueError(f'needs an IP address, such as 192.0.2.50, not "{value}"') from None
+
+
+def _name(value: object) -> str:
+    if not re.fullmatch(_NAME, str(value)):
+        raise ValueError(f'needs the name of a host, not "{value}"')
+    return str(value)

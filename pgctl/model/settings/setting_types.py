@@ -1,0 +1,346 @@
+"""The kinds of settings, and a lenient reader for each kind. `settings` gives them their names. Pure.
+
+A reader returns (value, its error or ""), or raises ValueError if the value cannot be used at all.
+"""
+
+import math
+import re
+from collections.abc import Callable, Iterator, Mapping
+from enum import StrEnum
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from pgctl.model.settings import pair_setting, postgresql_section, proxy_setting
+from pgctl.model.values import json_values
+from pgctl.primitives import quoting, spelling
+from pgctl.primitives.units import parse_bool, parse_bytes, parse_duration, parse_int, parse_seconds
+
+
+class SyncMode(StrEnum):
+    OFF = "off"
+    ON = "on"
+    QUORUM = "quorum"
+
+
+class CrossSite(StrEnum):
+    """Where the synchronous standbys are, as seen from the primary's site."""
+
+    ANY = "any"
+    LOCAL_ONLY = "local_only"
+    REMOTE_ONLY = "remote_only"
+    PREFER_LOCAL = "prefer_local"
+    PREFER_REMOTE = "prefer_remote"
+    BALANCED = "balanced"
+
+
+class Consent(StrEnum):
+    """Whether a behaviour of a later release is in effect. While it is pending, it is off, and `upgrade` asks."""
+
+    OFF = "off"
+    ON = "on"
+    PENDING = "pending"
+
+
+class StandbyCluster(NamedTuple):
+    """The remote primary that a standby cluster follows."""
+
+    host: str | None = None
+    port: int | None = None
+    primary_slot_name: str | None = None
+    create_replica_methods: tuple[str, ...] = ()
+    restore_command: str | None = None
+    archive_cleanup_command: str | None = None
+    recovery_min_apply_delay: str | None = None
+    own_configuration: bool = False
+    """A clone does not use the remote primary's configuration files."""
+
+
+class WebhookFormat(StrEnum):
+    """The body that a webhook gets. `JSON` suits Slack, Mattermost and programs of your own."""
+
+    JSON = "json"
+    TEAMS = "teams"
+    GOOGLE_CHAT = "google-chat"
+    DISCORD = "discord"
+
+
+class Notify(NamedTuple):
+    """Where alerts go: to a webhook, or to a program. `heartbeat` is requested while clients can write."""
+
+    url: str = ""
+    command: str = ""
+    heartbeat: str = ""
+    format: str = ""
+    """A `WebhookFormat`. By default the host of the URL decides."""
+
+    def __repr__(self) -> str:
+        return "Notify(...)"  # the URL is a secret
+
+
+class Kind(StrEnum):
+    """What a setting's value is, in words for the reference."""
+
+    TIMING = "whole seconds"
+    SECONDS = "seconds"
+    BYTES = "bytes"
+    COUNT = "count"
+    FLAG = "boolean"
+    SYNC = "off, on or quorum"
+    CROSS_SITE = "any, local_only, remote_only, prefer_local, prefer_remote or balanced"
+    CONSENT = "off, on or pending"
+    STANDBY = "standby cluster"
+    NOTIFY = "url or command"
+    SLOTS = "slots"
+    MATCHERS = "list of mappings"
+    MAPPING = "mapping"
+    PROXY = "proxy"
+    SITES = "mapping of names to sites"
+    PAIR = "pair"
+    NAMES = "list of names"
+
+
+_PARSERS: Mapping[Kind, Callable[[str], float]] = {
+    Kind.TIMING: parse_duration,
+    Kind.SECONDS: parse_duration,
+    Kind.BYTES: parse_bytes,
+}
+
+LONGEST_LEASE = 3600
+"""The largest ttl, in seconds. After a crash the cluster can be without a leader for that long."""
+
+MOST: Mapping[Kind, int] = {
+    Kind.TIMING: LONGEST_LEASE,
+    Kind.SECONDS: 2**31 - 1,
+    Kind.BYTES: 2**63 - 1,
+    Kind.COUNT: 2**31 - 1,
+}
+"""The largest value of each kind of number."""
+
+
+def plain_number(kind: Kind, value: object) -> object:
+    """Converts a text, which may have a unit, to a bare number. Returns any other value unchanged."""
+    parse = _PARSERS.get(kind)
+    if not isinstance(value, str) or kind not in MOST:
+        return value
+    try:
+        if (text := value.strip()).isdecimal() and not text.startswith("0"):
+            return int(text)  # Python refuses more than 4300 digits
+        if parse is None or not text[-1:].isalpha():
+            return value
+        number = parse(value)
+        return int(number) if number == int(number) else number
+    except (ValueError, OverflowError):
+        return value
+
+
+def _timing(value: object) -> tuple[int, str]:
+    number = json_values.integer(value)
+    if number is None and isinstance(value, float) and math.isfinite(value):
+        number = int(value)
+    if number is None:
+        raise ValueError(f"must be a whole number of seconds, not {shown(value)}")
+    return number, ""
+
+
+def _number(parse: Callable[[str | int | float], float]) -> Callable[[object], tuple[float, str]]:
+    def reader(value: object) -> tuple[float, str]:
+        if not isinstance(value, (str, int, float)) or isinstance(value, bool):
+            raise ValueError(f"must be a number, not {shown(value)}")
+        return parse(value), ""
+
+    return reader
+
+
+def _flag(value: object) -> tuple[bool, str]:
+    if (parsed := parse_bool(value)) is None:
+        raise ValueError(f"must be true or false, not {shown(value)}")
+    return parsed, ""
+
+
+def _flag_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
+    """Returns the reader of an enumeration whose values are on, off and `third`."""
+
+    def reader(value: object) -> tuple[StrEnum, str]:
+        if str(value).strip().lower() == third:
+            return third, ""
+        if (parsed := parse_bool(value)) is None:
+            raise ValueError(f"must be on, off or {third}, not {shown(value)}")
+        return type(third)("on" if parsed else "off"), ""
+
+    return reader
+
+
+def _cross_site(value: object) -> tuple[CrossSite, str]:
+    try:
+        return CrossSite(str(value).strip().lower()), ""
+    except ValueError:
+        raise ValueError(f"must be {Kind.CROSS_SITE}, not {shown(value)}") from None
+
+
+def _mapping(value: object) -> tuple[Mapping[str, object], str]:
+    if (mapping := json_values.mapping(value)) is None:
+        raise ValueError(f"must be a mapping, not {shown(value)}")
+    return mapping, ""
+
+
+def _standby(value: object) -> tuple[StandbyCluster | None, str]:
+    """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
+    section, _ = _mapping(value)
+    port = json_values.integer(section.get("port"))
+    why = "" if port is not None or not section.get("port") else f"has a port that is not a number, {shown(section['port'])}"
+    methods = section.get("create_replica_methods")
+    texts = {
+        key: None if section.get(key) in (None, "") else str(section[key])
+        for key in ("primary_slot_name", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
+    }
+    if (delay := texts["recovery_min_apply_delay"]) is not None:
+        try:
+            parse_seconds(delay)
+        except ValueError as error:
+            why, texts["recovery_min_apply_delay"] = f"has a recovery_min_apply_delay that cannot be read: {error}", None
+    host = section.get("host")
+    host = ",".join(map(str, host)) if isinstance(host, list) else None if host in (None, "") else str(host)
+    names = postgresql_section.replica_methods(methods)
+    own_configuration = json_values.flag(section.get("own_configuration"))
+    remote = StandbyCluster(host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts)
+    counts = bool(host or port or remote.restore_command)
+    if section and not counts and not why:
+        why = "names neither host, port nor restore_command, so there is nothing to follow"
+    return (remote if counts else None), why
+
+
+def _notify(value: object) -> tuple[Notify | None, str]:
+    """Reads `notify`. No error quotes a value, because the URL is a secret."""
+    section = json_values.mapping(value)
+    if section is None or not section.keys() <= set(Notify._fields):
+        raise ValueError("must be a mapping with the keys url, format, command or heartbeat, such as notify.url=https://...")
+    given = {key: text for key, text in section.items() if text not in (None, "")}
+    if given.keys() >= {"url", "command"} or not all(isinstance(text, str) and text.strip() for text in given.values()):
+        raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
+    found = Notify(**{key: str(text).strip() for key, text in given.items()})
+    if found.format and found.format not in tuple(WebhookFormat):
+        raise ValueError(f"has a format that is none of {', '.join(WebhookFormat)}")
+    for key, url in (("url", found.url), ("heartbeat", found.heartbeat)):
+        if url and not (re.fullmatch(_URL, url) and _names_server(url)):
+            raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
+    return (found if given else None), ""
+
+
+def _names_server(url: str) -> bool:
+    try:
+        return bool(urlsplit(url).hostname) and urlsplit(url).port != 0
+    except ValueError:
+        return False
+
+
+def _slots(value: object) -> tuple[Mapping[str, object], str]:
+    slots, _ = _mapping(value)
+    bad = [name for name in slots if not re.match(_SLOT, name)]
+    why = f"leaves out {', '.join(bad)}: a slot's name is 1 to 63 of a-z, 0-9 and _" if bad else ""
+    return {name: slot for name, slot in slots.items() if name not in bad}, why
+
+
+def _sites(value: object) -> tuple[Mapping[str, str], str]:
+    written, _ = _mapping(value)
+    sites = {name: site for name in written if (site := json_values.name(written[name]))}
+    unusable = [name for name in written if name not in sites]
+    return sites, f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
+
+
+def _names(value: object) -> tuple[tuple[str, ...], str]:
+    """Takes a list, or a text with commas."""
+    if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(each, str) for each in value)):
+        raise ValueError(f"must be a list of names, not {shown(value)}")
+    return json_values.listed(value), ""
+
+
+def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
+    if not isinstance(value, list):
+        raise ValueError(f"must be a list, not {shown(value)}")
+    mappings = [json_values.mapping(item) for item in value]
+    why = "leaves out items that are not mappings" if None in mappings else ""
+    return tuple(item for item in mappings if item is not None), why
+
+
+def _postgresql(value: object) -> tuple[Mapping[str, object], str]:
+    section, _ = _mapping(value)
+    if not isinstance(section.get("parameters") or {}, Mapping):
+        raise ValueError(f"must have a mapping as parameters, not {shown(section['parameters'])}")
+    return section, ""
+
+
+def shown(value: object) -> str:
+    """A value as a message shows it."""
+    if isinstance(value, (Mapping, tuple, list)):
+        return "nothing" if not value else "a mapping" if isinstance(value, Mapping) else "a list"
+    if isinstance(value, float):
+        return f"{value:g}"
+    if isinstance(value, str):
+        return quoting.without_secrets(value)
+    return "nothing" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+
+
+_URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
+_SLOT = r"[a-z0-9_]{1,63}\Z"
+READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
+    Kind.TIMING: _timing,
+    Kind.SECONDS: _number(parse_duration),
+    Kind.BYTES: _number(parse_bytes),
+    Kind.COUNT: _number(parse_int),
+    Kind.FLAG: _flag,
+    Kind.SYNC: _flag_or(SyncMode.QUORUM),
+    Kind.CROSS_SITE: _cross_site,
+    Kind.CONSENT: _flag_or(Consent.PENDING),
+    Kind.STANDBY: _standby,
+    Kind.NOTIFY: _notify,
+    Kind.SLOTS: _slots,
+    Kind.MATCHERS: _matchers,
+    Kind.MAPPING: _postgresql,
+    Kind.SITES: _sites,
+    Kind.NAMES: _names,
+    Kind.PROXY: lambda value: (proxy_setting.read(value), ""),
+    Kind.PAIR: lambda value: (pair_setting.read(value), ""),
+}
+
+
+# --- the entries of `slots` and `ignore_slots` ---------------------------------------------------------------------------
+
+_CHOICES = {"type": ("physical", "logical"), "cluster_type": ("primary", "standby")}
+_LOGICAL = ("database", "plugin")
+
+
+def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object], ...]) -> Iterator[str]:
+    """A sentence for each error in the values of `slots` and `ignore_slots`, before they are stored.
+
+    An entry passes if every member, pgctl or Patroni, does what it says. So `type: Physical` is refused and not understood:
+    a member that runs Patroni would drop that slot. Entries already in the DCS are read leniently, by `ha.slots.wanted`.
+    """
+    for name, slot in slots.items():
+        if isinstance(slot, Mapping):
+            found = tuple(_of_keys(slot, ("type", "cluster_type", *_LOGICAL))) or _incomplete(slot)
+            yield from (f"slots.{name}: {why}" for why in found)
+        elif slot is False or slot not in (None, 0):  # null and 0 mean a physical slot; false could mean none
+            yield f"slots.{name} must be a mapping such as {{type: physical}}, not {shown(slot)}"
+    for matcher in matchers:
+        yield from (f"ignore_slots: {why}" for why in _of_keys(matcher, ("name", "type", *_LOGICAL)))
+
+
+def _of_keys(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator[str]:
+    for key, value in entry.items():
+        if key == "dbname":  # libpq's word, too unlike ours for a suggestion by spelling
+            yield 'unknown key "dbname" (did you mean "database"?)'
+        elif key not in known:
+            yield from postgresql_section.unknown({key: value}, known)
+        elif value in (None, ""):
+            continue
+        elif (choices := _CHOICES.get(key)) and value not in choices:
+            yield f"{key} must be {' or '.join(choices)}, not {shown(value)}{spelling.in_brackets(str(value), choices)}"
+        elif isinstance(value, Mapping | list | tuple | bool):
+            yield f"{key} must be a name, not {shown(value)}"
+
+
+def _incomplete(slot: Mapping[str, object]) -> tuple[str, ...]:
+    """Without a `type`, either of `database` and `plugin` shows that a logical slot is meant."""
+    missing = [key for key in _LOGICAL if not slot.get(key)]
+    logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL))
+    return (f"a logical slot needs {' and '.join(missing)}",) if logical and missing else ()

@@ -1,0 +1,155 @@
+"""`Cluster`: one consistent reading of the DCS, with a revision on each part. It decides nothing."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple, NewType
+
+from pgctl.model.event_history.events import Journal
+from pgctl.model.features.backups import BackupState
+from pgctl.model.features.upgrade import Step, UpgradePlan
+from pgctl.model.members.member import Member, MemberName
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.drains import Drains
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.sync import SyncState, waits_for_standby
+from pgctl.model.values import json_values
+from pgctl.model.wal.history import History, TimelineClaim
+from pgctl.model.wal.lsns import Lsn
+
+Revision = NewType("Revision", int)
+"""The version of one key, as its DCS counts; 0 means that the key is absent."""
+
+
+class Status(NamedTuple):
+    """`/status`: the leader's last position, slot positions, member slots to retain, and lost logical slots."""
+
+    optime: Lsn = Lsn(0)
+    slots: Mapping[str, int] = MappingProxyType({})
+    retain_slots: tuple[str, ...] = ()
+    lost_slots: tuple[str, ...] = ()
+    local_commits: str = ""
+    """See `ServerState.local_commits`. It is here because it must outlast the leader's key."""
+    current_site: str | None = None
+    """The site of the last leader."""
+
+
+class Leader(NamedTuple):
+    """The holder of the leader key. `mine` says that the key is attached to this process's own lease."""
+
+    name: MemberName
+    revision: Revision
+    mine: bool = False
+
+
+class Alarm(NamedTuple):
+    """Why the DCS refuses all writes, and what to do about it."""
+
+    problem: str
+    remedy: str
+
+
+class Cluster(NamedTuple):
+    """Everything under the cluster's path at one instant. `settings` are those in effect (repaired, with defaults)."""
+
+    scope: str
+    leader: Leader | None = None
+    members: tuple[Member, ...] = ()
+    initialize: str | None = None
+    """None: never initialized; empty: bootstrap in progress; digits: the system identifier."""
+    settings: Settings = Settings()
+    config: Mapping[str, object] | None = None
+    """The stored document; None when absent or unusable."""
+    status: Status = Status()
+    sync: SyncState = SyncState()
+    failover_request: FailoverRequest | None = None
+    history: History = History()
+    timeline_claim: TimelineClaim = TimelineClaim()
+    failsafe: Mapping[str, str] | None = None
+    journal: Journal = Journal()
+    upgrade: UpgradePlan = UpgradePlan()
+    revisions: Mapping[str, Revision] = MappingProxyType({})
+    """Key name under the cluster's path → revision; absent keys are absent."""
+    kept: Mapping[str, object] = MappingProxyType({})
+    """The numbers and words that are in effect instead of stored settings that cannot be used."""
+    alarms: tuple[Alarm, ...] = ()
+    """Empty also if the DCS was not asked for them."""
+    backup: BackupState = BackupState()
+    pod_namespace: str = ""
+    """The Kubernetes namespace, if the members are pods."""
+    drains: Drains = MappingProxyType({})
+
+    def member(self, name: str) -> Member | None:
+        """The member called `name`, or None."""
+        return next((member for member in self.members if member.name == name), None)
+
+    def member_of_pair(self, name: str) -> Member | None:
+        """Returns that member of this cluster or of its partner. Of the partner's only the addresses are known."""
+        return next((member for member in (*self.members, *self.partner_members) if member.name == name), None)
+
+    @property
+    def partner_members(self) -> tuple[Member, ...]:
+        """These are the members of the cluster at the other site, of which only names and addresses are known."""
+        pair = self.settings.pair
+        if pair is None:
+            return ()
+        return tuple(Member.at(pair.partner, name, at.api_url, at.conn_url) for name, at in pair.members.items())
+
+    @property
+    def leader_name(self) -> MemberName | None:
+        return self.leader.name if self.leader else None
+
+    @property
+    def leader_member(self) -> Member | None:
+        """The leader's own document; None without a leader or without its key."""
+        return self.member(self.leader.name) if self.leader else None
+
+    def why_tagged(self, name: str, tag: str) -> str:
+        """Returns why that member has a tag that a drain sets too. The text follows the member's name."""
+        return "is drained" if self.is_drained(name) else f"has the tag {tag}"
+
+    def site_of(self, name: str) -> str | None:
+        """Returns the site in that member's key, or None if it has no site or no key."""
+        member = self.member(name)
+        return member.site if member is not None else None
+
+    def is_drained(self, name: str) -> bool:
+        """Returns whether a drain keeps that member out of service now.
+
+        A leader whose switchover fails must be able to take its lock back, so an incomplete drain needs another leader.
+        """
+        drain = self.drains.get(name)
+        return drain is not None and self.leader_name != name and (drain.complete or self.leader is not None)
+
+    @property
+    def synchronous(self) -> bool:
+        """Whether `/sync` decides who may be promoted."""
+        return self.sync.active and self.settings.synchronous
+
+    @property
+    def local_commits(self) -> str:
+        """What sets synchronous_commit so low that commits wait for no standby, in words; empty if nothing is known to.
+
+        A Patroni leader does not say, so the cluster's parameters count too.
+        """
+        parameters = json_values.fields(self.settings.postgresql.get("parameters"))
+        lowered = not waits_for_standby(parameters.get("synchronous_commit", "on"))
+        return self.status.local_commits or ("the server" if lowered else "")
+
+    @property
+    def failsafe_members(self) -> Mapping[str, str]:
+        """Name → API URL of the members that a leader in failsafe mode asks; empty while that mode is off."""
+        return (self.failsafe or {}) if self.settings.failsafe_mode else {}
+
+    @property
+    def known_identifier(self) -> str | None:
+        """The cluster's system identifier: the value of `initialize`, if it has ten digits or more.
+
+        An upgrade records the new identifier in its own key first, and in `initialize` later.
+        """
+        value, upgrade = self.initialize or "", self.upgrade
+        if upgrade.step == Step.UPGRADED and value == upgrade.old:
+            value = upgrade.new
+        return value if value.isdigit() and len(value) >= 10 else None
+
+    def revision(self, key: str) -> Revision:
+        return self.revisions.get(key, Revision(0))

@@ -1,0 +1,103 @@
+"""The request of a leader that cannot reach the DCS, and the promise of a member that accepts it. Pure.
+
+The document is the body of `POST /failsafe`. pgctl adds the key `pgctl` with the leader's TTL in seconds, so that a member
+which has read another TTL promises for long enough; Patroni ignores the key.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.values import json_values
+from pgctl.primitives.units import Instant
+
+LONGEST = 3600.0
+"""Seconds. A leader's TTL of this length or more is implausible, and is ignored."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ping:
+    """`slots` maps slot names to positions on the leader, whose own position has its own name. `ttl` is 0 if not sent."""
+
+    name: str
+    conn_url: str
+    api_url: str
+    slots: Mapping[str, int] = field(default_factory=dict)
+    ttl: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Promise:
+    """This member does not take over before `until`.
+
+    If `ping` is None, the machine was rebooted and the promises made before `until` are unknown. Any such promise expires
+    one TTL later.
+    """
+
+    until: Instant
+    ping: Ping | None = None
+    to_others_until: Instant = Instant(0)
+    """Until then the member may also be bound to another leader than the sender of `ping`."""
+    released: bool = False
+    """The sender of `ping` has resigned, which has brought `until` forward."""
+
+    def end(self, settings: Settings) -> Instant:
+        if self.ping is not None:
+            return self.until
+        return Instant(self.until + settings.ttl) if settings.failsafe_mode else Instant(0)
+
+    def unknown_for(self, settings: Settings, now: Instant) -> float:
+        """Seconds for which this member may not take over, because it does not remember its promises."""
+        return max(0.0, self.end(settings) - now) if self.ping is None else 0.0
+
+
+class Offer(NamedTuple):
+    """With this a member tells a leader in failsafe mode that `/failover` asks it to take over, and that it can."""
+
+    candidate: str
+    request: int
+    """This is the revision of `/failover`."""
+    accepts_losses: bool = False
+
+
+class HandoverReport(NamedTuple):
+    """A leader in failsafe mode reports what has become of the last offer that it acted on. `request` is 0 before any."""
+
+    request: int = 0
+    resigned: bool = False
+    failure: str = ""
+
+    @property
+    def is_under_way(self) -> bool:
+        return bool(self.request) and not self.resigned and not self.failure
+
+
+def write_offer(offer: Offer) -> str:
+    """Returns the value of the header that carries an offer."""
+    return f"{'failover' if offer.accepts_losses else 'switchover'} {offer.request}"
+
+
+def read_offer(candidate: str, header: str | None) -> Offer | None:
+    """Returns the offer in that member's header, or None if there is none."""
+    kind, _, revision = (header or "").partition(" ")
+    if kind not in ("switchover", "failover") or not revision.isdecimal():
+        return None
+    return Offer(candidate, int(revision), accepts_losses=kind == "failover")
+
+
+def write(ping: Ping) -> dict[str, object]:
+    """The body of the request."""
+    document = {"name": ping.name, "conn_url": ping.conn_url, "api_url": ping.api_url, "slots": dict(ping.slots)}
+    return {**document, "pgctl": {"ttl": ping.ttl}}
+
+
+def read(body: Mapping[str, object]) -> Ping | None:
+    """The ping in a body; None if it does not name its sender. Unusable slots and numbers are dropped."""
+    name, conn_url, api_url = (json_values.name(body.get(key)) for key in ("name", "conn_url", "api_url"))
+    if not name or not conn_url or not api_url:
+        return None
+    slots = json_values.fields(body.get("slots"))
+    positions = {slot: at for slot, value in slots.items() if (at := json_values.position(value)) is not None}
+    ttl = json_values.seconds(json_values.fields(body.get("pgctl")).get("ttl")) or 0.0
+    return Ping(name, conn_url, api_url, positions, ttl if ttl < LONGEST else 0.0)

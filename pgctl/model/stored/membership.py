@@ -1,0 +1,100 @@
+"""This module says which members a cluster has, and what part each one plays. It judges nothing, and does no I/O."""
+
+from collections.abc import Collection
+
+from pgctl.model.members.identity import ClusterId
+from pgctl.model.members.member import Member, MemberName, Role, State, slot_name
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import json_values
+
+SILENT = "silent"
+"""The state of a member that is known, and whose key is not in the DCS."""
+_LEADING = (Role.PRIMARY, Role.STANDBY_LEADER)
+
+
+def is_leading(member: Member | None) -> bool:
+    """Whether its server runs as a primary, or as the leader of a standby cluster."""
+    return member is not None and member.state == State.RUNNING and member.role in _LEADING
+
+
+def is_streaming(member: Member | None) -> bool:
+    """Whether its server runs and receives WAL from its upstream."""
+    return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
+
+
+def reports_stream(version: str) -> bool:
+    """Whether that release of Patroni publishes `replication_state`."""
+    return tuple(map(json_values.number, version.split("."))) >= (3, 0, 4)
+
+
+def omits_stream(member: Member) -> bool:
+    """Whether it may stream although its key does not say so."""
+    is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
+    return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
+
+
+def complete(cluster: Cluster, names: Collection[str]) -> bool:
+    """Whether a primary runs, and all other members of `names` stream on its timeline."""
+    leader = cluster.leader_member
+    if leader is None or not is_leading(leader) or leader.timeline is None:
+        return False
+    others = [cluster.member(name) for name in names if name != leader.name]
+    return all(member is not None and is_streaming(member) and member.timeline == leader.timeline for member in others)
+
+
+def archive_problems(cluster: Cluster) -> tuple[str, ...]:
+    """The problems of the archive. The cluster works, but could not be restored to a recent point in time."""
+    leader = cluster.leader_member
+    own = leader.archive_problems if leader is not None else ()
+    return (*own, *(problem.text for problem in cluster.backup.problems))
+
+
+def silent(cluster: Cluster) -> dict[str, str]:
+    """Name → API URL (or "") of the members that have no key but are still known.
+
+    Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
+    counts only while its slot is kept; without one it left on purpose.
+    """
+    registered = {member.name.lower() for member in cluster.members}
+    failsafe = cluster.failsafe or {} if cluster.settings.failsafe_mode else {}
+    synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
+    urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
+    slots = {slot_name(member.name) for member in cluster.members}
+    if ownerless := [slot for slot in cluster.status.retain_slots if slot not in slots]:
+        named = (name for event in cluster.journal.events for name in (event.member, event.source, event.target))
+        leaders = (line.leader for line in cluster.history.lines)
+        past = {slot_name(name): name for name in (*named, *cluster.journal.reported.members, *leaders, *urls) if name}
+        for slot in ownerless:
+            urls.setdefault(past.get(slot, slot), "")
+    return {name: url for name, url in urls.items() if name and name.lower() not in registered}
+
+
+def last_leader(cluster: Cluster) -> str:
+    """The leader, or the last one if there is none; empty if the DCS does not say."""
+    promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
+    # A leader writes its claim and `/sync` before its promotion, and may lose the DCS before it reports that.
+    claim = cluster.timeline_claim
+    is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
+    unreported = claim.member if is_unreported else None
+    return cluster.leader_name or unreported or cluster.journal.reported.leader or cluster.sync.leader or promoted
+
+
+def with_silent(cluster: Cluster) -> tuple[Member, ...]:
+    """All members, also the `silent` ones, of which only the name and perhaps the API URL are known."""
+    identifier = None if cluster.upgrade.open else cluster.known_identifier
+    expected = ClusterId(cluster.scope, identifier or "")
+    unseen = (
+        Member(MemberName(name), api_url=url or None, state=SILENT, cluster=expected)
+        for name, url in silent(cluster).items()
+    )
+    return (*cluster.members, *unseen)
+
+
+def possible_failsafe_leaders(cluster: Cluster) -> tuple[Member, ...]:
+    """Returns the members that may be the leader in failsafe mode although the leader lock has expired.
+
+    Such a leader's key has expired too, except on Kubernetes.
+    """
+    if cluster.leader is not None or not cluster.settings.failsafe_mode:
+        return ()
+    return tuple(each for each in with_silent(cluster) if each.api_url and (each.state == SILENT or is_leading(each)))

@@ -1,0 +1,63 @@
+"""The events of a change of the cluster's settings. Pure.
+
+Only the program that writes the settings knows who asked for that and when, so it records the change itself. The leader
+records every change that the event history lacks, without an author. Either may come first, and the result is one event.
+"""
+
+import hashlib
+from collections.abc import Mapping
+
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.settings import settings_table
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import json_values
+
+_LONGEST = 200
+"""Characters of the list of changed settings that are stored."""
+
+
+def digest(config: Mapping[str, object] | None) -> str:
+    """Returns a hash of the settings, without `pause`."""
+    if config is None:
+        return ""
+    text = json_values.dump(_sorted({key: value for key, value in config.items() if key != "pause"}))
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
+
+
+def _sorted(value: object) -> object:
+    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value
+
+
+def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> str:
+    """Returns the settings that differ, as an event stores them."""
+    return ", ".join(events.changes(before, after))[:_LONGEST]
+
+
+def recorded(journal: Journal, before: Cluster, written: Mapping[str, object], at: str, by: str) -> Journal:
+    """Returns the present event history with the change that replaced the settings of the reading `before`."""
+    if not journal.known or before.config is None:
+        return journal
+    former = digest(before.config)
+    present = digest(written)
+    if present != former:
+        event = Event(at, "settings", by=by, why=changed_names(before.config, written))
+        is_first = journal.reported.config == former
+        journal = _with_event(journal, event, is_first=is_first)
+        if is_first:
+            journal = journal._replace(reported=journal.reported._replace(config=present))
+    paused = settings_table.read(written, before.settings)[0].pause
+    if paused != before.settings.pause:
+        event = Event(at, "pause" if paused else "resume", by=by)
+        journal = _with_event(journal, event, is_first=journal.reported.pause != paused)
+        journal = journal._replace(reported=journal.reported._replace(pause=paused))
+    return journal
+
+
+def _with_event(journal: Journal, event: Event, *, is_first: bool) -> Journal:
+    """Adds the event. Unless it `is_first`, it takes the place of the one that the leader has written for that change."""
+    kept = list(journal.events)
+    last = next((each for each in reversed(kept) if each.what == event.what), None)
+    if not is_first and last is not None and not last.by and last.why in ("", event.why):
+        kept.remove(last)
+    return journal._replace(events=events.trimmed(sorted((*kept, event), key=lambda each: each.at)))

@@ -1,0 +1,77 @@
+"""Estimates how long a standby must replay its WAL before it can accept writes. Pure.
+
+Promotion waits for the end of replay. That is fast where pages are in memory, and slow where they are read from the disk.
+"""
+
+from typing import NamedTuple
+
+from pgctl.model.wal.lsns import Lsn, lag
+from pgctl.primitives.units import show_duration
+
+STEP = 64 * 1024**2
+"""Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
+FAR_BEHIND = 2 * STEP
+"""A standby with this many bytes of WAL to replay is reported."""
+FAST, SLOW = 100e6, 10e6
+"""The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
+GAINS_WITHIN = 10.0
+"""Seconds. A standby whose backlog has not become smaller for so long does not catch up."""
+_BRIEFLY = 0.3
+"""Seconds of replay that are not worth waiting for."""
+_PART_OF_A_RECORD = 64 * 1024
+"""Bytes. Replay stands before a record of which only a part has arrived."""
+
+
+def left(reached: Lsn | None, replayed: Lsn | None) -> int:
+    """Bytes that a standby with WAL up to `reached` has yet to replay; 0 where that is not known."""
+    return 0 if reached is None or replayed is None else lag(reached, replayed)
+
+
+def steps(reached: Lsn | None, replayed: Lsn | None) -> int:
+    return left(reached, replayed) // STEP
+
+
+def forecast(size: int) -> str:
+    """The time to replay `size` bytes, in words."""
+    return f"{show_duration(size / FAST)} to {show_duration(size / SLOW)}"
+
+
+class Sample(NamedTuple):
+    """A standby had received and replayed its WAL so far at that time."""
+
+    at: float
+    received: Lsn
+    replayed: Lsn
+
+    @property
+    def backlog(self) -> int:
+        return lag(self.received, self.replayed)
+
+
+class CatchUp(NamedTuple):
+    """This follows a standby's replay by three samples: the last two, and the one with the smallest backlog."""
+
+    best: Sample
+    previous: Sample
+    latest: Sample
+
+    def after(self, sample: Sample) -> "CatchUp":
+        return CatchUp(sample if sample.backlog < self.best.backlog else self.best, self.latest, sample)
+
+    @property
+    def is_done(self) -> bool:
+        """The standby has replayed all that it had a moment ago. Bytes say little, as a few may need many reads."""
+        best, previous, latest = self
+        stands_still = latest.replayed == best.replayed and latest.at - best.at > _BRIEFLY
+        return latest.replayed >= previous.received or (stands_still and latest.backlog < _PART_OF_A_RECORD)
+
+    @property
+    def is_in_vain(self) -> bool:
+        return self.latest.at - self.best.at >= GAINS_WITHIN
+
+    @property
+    def seconds_left(self) -> float:
+        """A promotion would replay for so long, at the speed that was last seen, or else at a low one."""
+        replayed = lag(self.latest.replayed, self.best.replayed)
+        speed = replayed / (self.latest.at - self.best.at) if replayed else SLOW
+        return self.latest.backlog / speed
