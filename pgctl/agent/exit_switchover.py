@@ -17,7 +17,7 @@ from contextlib import suppress
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.facts import leadership
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import was_read, with_reading
 from pgctl.model.event_history.events import BY_AGENT_EXIT

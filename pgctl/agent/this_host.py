@@ -12,7 +12,7 @@ from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.config.sections import Configuration, StoreSection
 from pgctl.dcs import factory
 from pgctl.postgresql.config import settings_copy
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import SystemClock
 from pgctl.rest.client import MemberClient

@@ -11,7 +11,7 @@ from typing import Any, TextIO
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import SILENT

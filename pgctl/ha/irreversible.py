@@ -27,8 +27,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from pgctl.ha.replication import divergence, own_data
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import divergence, own_data, upstreams
 from pgctl.ha.slots import droppable
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import Answer, RemoveReplacedData, Request, SetSlots, StartJob

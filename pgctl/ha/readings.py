@@ -6,10 +6,18 @@ from pgctl.ha import early_loss, reset_guard, vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, failsafe, giving_way, preferred, serving, switchover, vote
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, own_data, remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover import (
+    candidates,
+    crash_recovery,
+    failover_requests,
+    failsafe,
+    giving_way,
+    preferred,
+    serving,
+    switchover,
+    vote,
+)
+from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation

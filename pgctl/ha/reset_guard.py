@@ -12,10 +12,8 @@ again after wal_retrieve_retry_interval, so the agent must see the end of the st
 from dataclasses import replace
 
 from pgctl.ha import vacancy
-from pgctl.ha.failover import failsafe
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover import failover_requests, failsafe
+from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.members.member import State
 from pgctl.model.server.server_config import ServerConfig, Upstream

@@ -5,10 +5,18 @@ from typing import Any
 
 from pgctl.ha import early_loss, irreversible, retries, superseded, vacancy
 from pgctl.ha.facts import creation
-from pgctl.ha.failover import crash_recovery, failsafe, failsafe_handover, last_primary, preferred, request, serving
-from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
+from pgctl.ha.failover import (
+    crash_recovery,
+    failover_requests,
+    failsafe,
+    failsafe_handover,
+    last_primary,
+    preferred,
+    serving,
+)
+from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
-from pgctl.ha.slots import logical, lost, wanted
+from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import candidates, evidence, host_loss, next_step, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
@@ -23,7 +31,7 @@ OBSERVERS: tuple[Observer, ...] = (
     retries.observe,
     retries.observe_refusals,
     progress.observe,
-    upstream.observe,
+    upstreams.observe,
     replay_progress.observe,
     outdated_dcs.observe,
     foreign_timeline.observe,
@@ -36,8 +44,8 @@ OBSERVERS: tuple[Observer, ...] = (
     failsafe.observe,
     failsafe_handover.observe,
     host_loss.observe,
-    request.observe,
-    request.observe_handover,
+    failover_requests.observe,
+    failover_requests.observe_handover,
     preferred.observe,
     evidence.observe,
     next_step.observe,
@@ -45,9 +53,9 @@ OBSERVERS: tuple[Observer, ...] = (
     slow.observe,
     release.observe,
     irreversible.observe,
-    wanted.observe,
-    logical.observe,
-    lost.observe,
+    wanted_slots.observe,
+    logical_slots.observe,
+    lost_slots.observe,
     downtime.observe_commits,
     downtime.observe,
     leader_loss.observe,

@@ -10,7 +10,7 @@ from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import run
 from pgctl.postgresql.failures import Failures
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.postgresql.run import Cancelled, Finished, Progress
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.units import Instant

@@ -12,9 +12,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from pgctl.postgresql import files
-from pgctl.postgresql.config import own_file
-from pgctl.postgresql.config import text as config_text
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.config import config_text, own_file
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.errors import ServerError
 from pgctl.setup.facts import DEBIAN, ENTRY_FILES
 from pgctl.setup.steps import RETIRED

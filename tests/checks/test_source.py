@@ -37,7 +37,7 @@ GATED_CALLS = {
     r"\.remove_remains\b": {"backup/postgresql/recover.py", "backup/postgresql/recover_beside.py"},
     r"\.remove_replaced_data\b": {"agent/driver.py"},
     r'"SELECT pg_drop_replication_slot\((%s|slot_name)': {
-        "postgresql/slots/physical.py",  # the effect SetSlots
+        "postgresql/slots/physical_slots.py",  # the effect SetSlots
         "postgresql/slots/logical.py",  # a slot that the same call has just created
         "postgresql/slots/synced.py",  # while a copy of the slot exists
         "upgrade/postgresql/publisher.py",  # these three: the slots of an upgrade that an operator confirmed

@@ -20,7 +20,7 @@ from pgctl.ha.types.jobs import Bootstrap, Job
 from pgctl.ha.types.view import JobState
 from pgctl.model.server.server_config import ServerConfig, SlotPlan
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.units import Seconds
 from tests.contract.lab import Commit, Fate
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon

@@ -1,7 +1,6 @@
 """Settings and connections of real servers between which logical replication runs."""
 
-from pgctl.postgresql import conninfo
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import conninfo, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.upgrade.postgresql.sessions import Open

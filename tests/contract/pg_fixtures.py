@@ -24,11 +24,10 @@ from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql import programs
+from pgctl.postgresql import pg_options, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import bootstrap
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Row

@@ -11,8 +11,7 @@ import pytest
 
 from pgctl.model.server.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
 from pgctl.model.server.server_state import DiskSpace, Slot
-from pgctl.postgresql import files
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import full_disk
 from pgctl.postgresql.slots import logical as logical_slots

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError

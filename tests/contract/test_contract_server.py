@@ -23,7 +23,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.version import DECODING_ON_DEMAND
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines

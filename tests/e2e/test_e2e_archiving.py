@@ -17,7 +17,7 @@ from pgctl.config import build as build_config
 from pgctl.config import load
 from pgctl.config.reader import Reader
 from pgctl.config.sections import PostgresSection
-from pgctl.postgresql import options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.wal import archive
@@ -56,7 +56,7 @@ def test_a_bucket_gets_wal_asynchronously_and_also_the_segment_of_a_shutdown(bui
         cluster.agents["pg1"].terminate()
         cluster.agents["pg1"].wait(LONG)
         section = PostgresSection(str(data_dir(cluster, "pg1")), bin_dir=cluster.plan.bin_dir)
-        archiving = options.merge(repository.enabling(server.location, {}), {})
+        archiving = pg_options.merge(repository.enabling(server.location, {}), {})
         instance = Instance(section, "demo", "pg1", cluster.clock, os.environ, options=archiving)
         control = controldata.read(instance)
         archive.archive_last_segment(instance, control)

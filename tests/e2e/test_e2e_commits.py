@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from tests.e2e.synchrony import WAITING, standbys, synchronous
 from tests.signals import send_all
 

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from tests.signals import send_all
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]

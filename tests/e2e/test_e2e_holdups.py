@@ -10,7 +10,7 @@ import psycopg2
 import pytest
 from psycopg2.extras import LogicalReplicationConnection
 
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.errors import StoreUnreachable
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.process.serving import FILE
 from tests import process
 from tests.contract.hanging_disk import hanging_disk

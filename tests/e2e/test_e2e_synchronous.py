@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.split_brain import SplitBrainDetector

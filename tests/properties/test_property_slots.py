@@ -4,9 +4,7 @@ from dataclasses import replace
 
 from hypothesis import strategies as st
 
-from pgctl.ha.slots import changes as slot_changes
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import LogicalPlan, Upstream

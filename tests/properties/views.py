@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from pgctl.ha import update_memory
 from pgctl.ha.facts.creation import Creation
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import Retries

@@ -86,15 +86,15 @@ from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha.early_loss import LeaderLease
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.failover_requests import DueRequest, Handover
 from pgctl.ha.failover.preferred import Preferred
-from pgctl.ha.failover.request import DueRequest, Handover
 from pgctl.ha.failover.serving import Serving
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication.foreign_timeline import Foreign
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals, Retries
-from pgctl.ha.slots.logical import CopiedSlots
+from pgctl.ha.slots.logical_slots import CopiedSlots
 from pgctl.ha.sync.candidates import AddedCandidate
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites

@@ -10,7 +10,7 @@ from pgctl.agent import loop
 from pgctl.agent.driver import Driver
 from pgctl.dcs.store import Applied, WriteResult
 from pgctl.ha import decide
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Rebuild, Restart, Rewind, Stop
 from pgctl.ha.types.view import Decision, View

@@ -12,7 +12,7 @@ from pgctl.agent.driver import Driver
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.ha import irreversible, lease_renewal
-from pgctl.ha.failover import request, takeover
+from pgctl.ha.failover import failover_requests, takeover
 from pgctl.model.failover import request_conflicts
 from tests.sim import swarm
 from tests.sim.generators import Act, Plan
@@ -41,7 +41,9 @@ def later_request_overwrites(monkeypatch):
 
 
 def schedule_is_judged_at_once(monkeypatch):
-    monkeypatch.setattr(takeover, "failover_requests", SimpleNamespace(**vars(request) | {"wait_for": lambda view: 0.0}))
+    monkeypatch.setattr(
+        takeover, "failover_requests", SimpleNamespace(**vars(failover_requests) | {"wait_for": lambda view: 0.0})
+    )
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,7 @@ from pgctl.config.sections import RestSection
 from pgctl.dcs import relay
 from pgctl.dcs.relay import RelayedReading
 from pgctl.dcs.store import Snapshot
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.ha.types.view import View

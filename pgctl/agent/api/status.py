@@ -11,7 +11,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy

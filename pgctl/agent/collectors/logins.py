@@ -8,7 +8,7 @@ from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha import superseded
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.member_report import MemberReport

@@ -1,7 +1,7 @@
 """Removing a member permanently: whether the leader may do so, and whether it is done. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.members.member import slot_name
 from pgctl.model.reports.api_answers import ApiAnswer

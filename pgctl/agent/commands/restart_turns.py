@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pgctl.agent.commands import scheduled_restart
 from pgctl.agent.commands.scheduled_restart import Dropped
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import holdups
 from pgctl.model.members import states

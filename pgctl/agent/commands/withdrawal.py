@@ -10,7 +10,7 @@ from typing import Any
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.dcs.store import Rejected
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReinitRequest, RestartRequest, View
 from pgctl.model.failover import request_conflicts

@@ -15,8 +15,7 @@ from pgctl.model.server.serving import Cause, FailedProbe, ProbeResult
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.process import serving
+from pgctl.postgresql.process import postmasters, serving
 from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant

@@ -12,7 +12,7 @@ from pgctl.agent.shared.tasks import Task
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import Decision, JobState, View
 from pgctl.ha.vacancy import Vacancy

@@ -20,7 +20,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, version
 from pgctl.postgresql.operations import host_files
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError

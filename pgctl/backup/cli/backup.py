@@ -9,7 +9,7 @@ from pgctl.backup.cli import bootstrap, enable, runs
 from pgctl.backup.operations import OfRepository
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run

@@ -8,8 +8,7 @@ from pgctl.backup import operations
 from pgctl.backup.cli import follow, plan
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import forecast, member_operations, permission
 from pgctl.cli.output import formats, prompt, times
 from pgctl.model.members.member import Member
 from pgctl.model.server import outside_links

@@ -15,8 +15,7 @@ from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
 from pgctl.cli.commands.control import restart as restart_command
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import member_operations, settings_operations
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState

@@ -7,10 +7,9 @@ from functools import partial
 from pgctl.backup import operations, repository
 from pgctl.backup.operations import Target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import jobs, switchover
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import jobs, member_operations, switchover
 from pgctl.cli.operations.jobs import JobState
-from pgctl.cli.operations.members import LONGEST, RequestOutcome
+from pgctl.cli.operations.member_operations import LONGEST, RequestOutcome
 from pgctl.cli.output import times
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State

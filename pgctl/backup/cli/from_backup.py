@@ -22,7 +22,7 @@ from pgctl.backup.kinds import Given
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState

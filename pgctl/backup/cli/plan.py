@@ -12,8 +12,8 @@ from pgctl.backup.rules import catalog as backup_lists
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import LONGEST
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
 from pgctl.model.members.member import Member
 from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured

@@ -9,7 +9,7 @@ import click
 from pgctl.backup import checks, operations, repository
 from pgctl.backup.operations import RunRequest
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused

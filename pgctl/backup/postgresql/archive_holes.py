@@ -18,10 +18,9 @@ from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.wal import Fetcher
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
-from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
 from pgctl.postgresql.wal.archive_backlog import Backlog, mark
 from pgctl.primitives.errors import ServerError

@@ -30,7 +30,7 @@ from pgctl.model.server.server_config import Upstream
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Finished
 from pgctl.postgresql.sql import connection

@@ -29,8 +29,7 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import promote
-from pgctl.postgresql.process import holdups
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import holdups, postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection

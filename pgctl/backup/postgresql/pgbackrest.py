@@ -23,11 +23,10 @@ from pgctl.model.server import own_sessions
 from pgctl.model.values import json_values
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, listening, run
-from pgctl.postgresql.config import parameters
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, parameters
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.operations import login
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import show_bytes, show_count, show_duration

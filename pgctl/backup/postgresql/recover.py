@@ -24,8 +24,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
-from pgctl.postgresql.config import own_file, parameters, recovery_target, settings_copy
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, own_file, parameters, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, restored, script, staging, tablespaces
 from pgctl.postgresql.operations import remove_data as data_removal

@@ -10,13 +10,11 @@ from pgctl.backup.postgresql import recover
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import files
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import recovery_target
+from pgctl.postgresql.config import config_files, recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations import set_aside, staging
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.wal import archive
 from pgctl.primitives.errors import NotBegun, ServerError
 

@@ -31,9 +31,8 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import staging
-from pgctl.postgresql.process import controldata, start
-from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.process import controldata, postmasters, start
+from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import timeline_history

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.model.event_history.events import LEADER_CHANGES
 from pgctl.model.server.server_config import Upstream

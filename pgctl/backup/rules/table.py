@@ -9,7 +9,7 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server
 from pgctl.ha.failover import candidates
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import restored
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob

@@ -10,9 +10,8 @@ from typing import assert_never, cast
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks, procedure
+from pgctl.cli.operations import drain_marks, member_operations, procedure
 from pgctl.cli.operations import drain_steps as steps
-from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
 from pgctl.cli.operations.procedure import Detail, Observation
 from pgctl.cli.operations.runner import Runner

@@ -3,8 +3,8 @@
 from typing import Any
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation
 from pgctl.dcs.store import Rejected
 from pgctl.model.overview import agent_advice

@@ -8,9 +8,8 @@ from typing import ClassVar, NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks, outcome, switchover
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations import drain_marks, member_operations, outcome, switchover
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.model.stored.cluster import Cluster

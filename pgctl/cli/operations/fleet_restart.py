@@ -12,14 +12,14 @@ from pgctl.cli.doctor import survey
 from pgctl.cli.operations import (
     fleet_restarts,
     leader_restart,
+    member_operations,
     outcome,
     permission,
     restart_forecast,
     restart_turn,
     rolling_restart,
 )
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, current
 from pgctl.cli.operations.rolling_restart import RollingRestart

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 from pgctl.cli import watch
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
 from pgctl.model.overview.forecast import Forecast, document

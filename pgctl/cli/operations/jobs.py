@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.members.member import Member, State

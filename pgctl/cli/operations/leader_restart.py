@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import switchover
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Wait
 from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
 from pgctl.cli.operations.switchover import Switchover

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.model.members.member import Member
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused

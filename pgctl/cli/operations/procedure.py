@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import Generic, NamedTuple, TypeVar
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.peer_status import PeerStatus

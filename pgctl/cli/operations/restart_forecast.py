@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, leader_restart, procedure
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Step, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
 from pgctl.cli.operations.rolling_restart import RollingRestart

@@ -11,9 +11,8 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
-from pgctl.cli.operations import jobs, outcome, runner
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import jobs, member_operations, outcome, runner
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.event_history.events import Event
 from pgctl.model.failover import request_conflicts

@@ -4,10 +4,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import outcome
+from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current, may_be_delayed
 from pgctl.cli.operations.runner import Runner

@@ -11,8 +11,8 @@ from typing import Any
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, Wait
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.cli.operations.restart_turn import RestartServer, Turn
 from pgctl.cli.output import times

@@ -4,9 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations, settings_operations
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.stored import membership

@@ -11,10 +11,10 @@ from datetime import datetime
 
 from pgctl.cli import target
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.operations import switchover_course as course
 from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.switchover_course import SwitchoverResult

@@ -3,10 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import monitor
+from pgctl.cli.operations import member_operations, monitor
 from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES
 from pgctl.model.failover import holdups

@@ -6,9 +6,8 @@ from enum import Enum, auto
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations import drain_marks, member_operations
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.settings.proxy_setting import READ_CHECK

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
-from pgctl.cli.views import verdict as verdict_view
+from pgctl.cli.views import verdict_view
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
 from pgctl.verdict import judge, promises

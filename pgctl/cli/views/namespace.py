@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.overview import restarts
 from pgctl.model.overview.pictures import Picture, Source
 from pgctl.model.stored import membership

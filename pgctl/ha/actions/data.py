@@ -10,10 +10,9 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.irreversible import Withheld
-from pgctl.ha.replication import divergence
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import divergence, upstreams
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read

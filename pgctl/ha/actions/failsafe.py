@@ -9,14 +9,11 @@ from dataclasses import replace
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
 from pgctl.ha.actions import switchover as switchover_actions
-from pgctl.ha.failover import failsafe, failsafe_handover
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import own_data
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover import failover_requests, failsafe, failsafe_handover
+from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.replication import own_data, upstreams
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import changes as slot_changes
-from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import logical_slots, slot_changes
 from pgctl.ha.types.effects import EndPromise, RequestSwitchover, Resign, StartJob, WriteSync
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, as_last_read

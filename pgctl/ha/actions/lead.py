@@ -10,17 +10,13 @@ from pgctl.ha import reset_guard
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.failover import awaited, candidates, catch_up, failsafe, giving_way, switchover, takeover
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import awaited, candidates, catch_up, failover_requests, failsafe, giving_way, switchover, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
-from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence, own_data, remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import changes as slot_changes
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import (

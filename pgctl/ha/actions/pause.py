@@ -10,9 +10,8 @@ from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, switchover
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover import candidates, failover_requests, switchover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease

@@ -8,16 +8,12 @@ from dataclasses import replace
 from pgctl.ha import emptied_dcs, irreversible, reset_guard
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
-from pgctl.ha.failover import failsafe, vote
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests, failsafe, vote
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
-from pgctl.ha.slots import changes as slot_changes
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import first_checkpoint, next_step, slow
 from pgctl.ha.sync.release import ReleaseRequest

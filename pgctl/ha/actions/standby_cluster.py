@@ -8,11 +8,9 @@ from dataclasses import replace
 
 from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover import takeover
-from pgctl.ha.failover.request import Handover
-from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover import failover_requests, takeover
+from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.replication import divergence, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import callbacks, member_key
 from pgctl.ha.retries import Retries

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import preferred, switchover, takeover
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import CancelJob, ReleaseLease, RequestSwitchover, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop

@@ -5,8 +5,8 @@ and to be released from synchronous replication before a stop.
 from dataclasses import replace
 
 from pgctl.ha.actions import reconcile, timeline_claim
-from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.replication import upstreams
+from pgctl.ha.slots import logical_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.sync import release as sync_release

@@ -14,7 +14,7 @@ Numbers that another cluster has used in the backup repository are skipped too, 
 """
 
 from pgctl.ha import vacancy
-from pgctl.ha.slots import changes as slot_changes
+from pgctl.ha.slots import slot_changes
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import ReadView, View

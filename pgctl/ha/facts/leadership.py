@@ -9,6 +9,7 @@ from pgctl.ha.failover import (
     candidates,
     catch_up,
     crash_recovery,
+    failover_requests,
     failsafe,
     giving_way,
     preferred,
@@ -17,7 +18,6 @@ from pgctl.ha.failover import (
     takeover,
     vote,
 )
-from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion

@@ -9,12 +9,11 @@ A question that no rule asks directly is a plain function. Facts about other sub
 """
 
 from pgctl.ha import superseded
-from pgctl.ha.failover import crash_recovery, giving_way, serving
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import crash_recovery, failover_requests, giving_way, serving
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact

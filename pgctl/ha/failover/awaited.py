@@ -21,8 +21,7 @@ over. That member reports nothing and may never return, so it has only a ttl.
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pgctl.ha.failover import candidates, crash_recovery
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import candidates, crash_recovery, failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries

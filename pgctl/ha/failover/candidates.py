@@ -12,11 +12,10 @@ from dataclasses import replace
 
 from pgctl.ha import early_loss, emptied_dcs, vacancy
 from pgctl.ha.derived import derived
-from pgctl.ha.failover import crash_recovery, failsafe, serving
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import crash_recovery, failover_requests, failsafe, serving
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import logical_slots
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import election, failover_outcome

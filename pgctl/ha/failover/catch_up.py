@@ -8,7 +8,7 @@ Streaming from another standby promises nothing to a client, so it needs no lock
 """
 
 from pgctl.ha.failover import awaited, candidates
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.reports.peer_status import PeerStatus

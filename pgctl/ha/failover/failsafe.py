@@ -52,7 +52,7 @@ from typing import NamedTuple
 
 from pgctl.ha import vacancy
 from pgctl.ha.replication import remote_primary
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy

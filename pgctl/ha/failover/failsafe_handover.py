@@ -15,9 +15,8 @@ done. That write is conditional, and no server commits again before its member h
 """
 
 from pgctl.ha import vacancy
-from pgctl.ha.failover import candidates, failsafe, switchover, takeover
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover.request import DueRequest
+from pgctl.ha.failover import candidates, failover_requests, failsafe, switchover, takeover
+from pgctl.ha.failover.failover_requests import DueRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import election, sites

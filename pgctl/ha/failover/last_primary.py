@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import View, as_last_read
 from pgctl.model.failover import crash_series
 from pgctl.model.members.member import BackendCrashes, State

@@ -10,7 +10,7 @@ Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean 
 """
 
 from pgctl.ha.failover import candidates, takeover
-from pgctl.ha.failover.request import Handover
+from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.failover.election import Assume

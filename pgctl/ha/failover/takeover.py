@@ -16,9 +16,8 @@ Invariant. Such a member is named in `/sync` only while the server here is no pr
 
 from collections.abc import Mapping
 
-from pgctl.ha.failover import candidates
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover.request import DueRequest
+from pgctl.ha.failover import candidates, failover_requests
+from pgctl.ha.failover.failover_requests import DueRequest
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import Stop

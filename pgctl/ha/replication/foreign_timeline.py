@@ -14,8 +14,7 @@ An agent that starts while a standby cluster awaits its promotion takes a remote
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.replication import remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Role

@@ -14,8 +14,7 @@ waits for no renewal.
 
 from typing import NamedTuple
 
-from pgctl.ha.failover import failsafe
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests, failsafe
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View, was_read

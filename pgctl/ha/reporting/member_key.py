@@ -9,9 +9,7 @@ from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import lost as lost_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest

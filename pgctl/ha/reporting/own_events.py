@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.ha import irreversible
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig

@@ -12,7 +12,7 @@ from pgctl.ha.actions import lead, reconcile, timeline_claim
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.failover import takeover
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead, reconcile
 from pgctl.ha.facts import server
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.rule import Plan, local_rule

@@ -2,7 +2,7 @@
 
 import re
 
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server.server_state import Phase, Slot
 

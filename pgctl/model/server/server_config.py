@@ -61,7 +61,7 @@ class ServerConfig:
     """The wanted configuration. `standby` False means: no recovery settings, no signal file.
 
     A standby without `upstream` replays what it has and what restore_command brings. `postgresql` is the dynamic
-    section of `/config`; `postgresql.options` merges it with the host's own section. `sync_names` None leaves
+    section of `/config`; `postgresql.pg_options` merges it with the host's own section. `sync_names` None leaves
     synchronous_standby_names to the operator's own parameter; "" removes it.
     """
 

@@ -1,6 +1,6 @@
 """The table of keys in a `postgresql` section: where each may be set, its shape, its meaning.
 
-It is for checking what a person wrote; `postgresql.options` reads the values.
+It is for checking what a person wrote; `postgresql.pg_options` reads the values.
 """
 
 import re

@@ -313,7 +313,8 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
     """A sentence for each error in the values of `slots` and `ignore_slots`, before they are stored.
 
     An entry passes if every member, pgctl or Patroni, does what it says. So `type: Physical` is refused and not understood:
-    a member that runs Patroni would drop that slot. Entries already in the DCS are read leniently, by `ha.slots.wanted`.
+    a member that runs Patroni would drop that slot. Entries already in the DCS are read leniently, by
+    `ha.slots.wanted_slots`.
     """
     for name, slot in slots.items():
         if isinstance(slot, Mapping):

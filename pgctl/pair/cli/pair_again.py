@@ -1,7 +1,7 @@
 """`pgctl setup --standby-of` on a member of a standby cluster, as after `pgctl unpair`. Its hosts keep their data."""
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.dcs.store import Applied
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.settings import pair_setting

@@ -3,9 +3,8 @@
 from collections.abc import Callable
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import outcome, permission
-from pgctl.cli.operations.members import RequestOutcome
+from pgctl.cli.operations import member_operations, outcome, permission
+from pgctl.cli.operations.member_operations import RequestOutcome
 from pgctl.cli.output import formats, prompt
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import forecast

@@ -2,8 +2,7 @@
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import member_operations, settings_operations
 from pgctl.cli.output import prompt
 from pgctl.model.reports.partner import Link
 from pgctl.model.settings.pair_setting import Step

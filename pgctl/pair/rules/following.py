@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView
 from pgctl.model.settings import config_owners, pair_setting, settings_table
 from pgctl.model.settings.pair_setting import OWN_SETTINGS, Pair, Step

@@ -2,7 +2,7 @@
 
 from pgctl.ha import superseded
 from pgctl.ha.replication import divergence, replay_progress
-from pgctl.ha.slots.wanted import LOGICAL
+from pgctl.ha.slots.wanted_slots import LOGICAL
 from pgctl.ha.types.view import View
 from pgctl.model.failover import hazards
 from pgctl.model.features.backups import BackupState

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile, standby_cluster
 from pgctl.ha.facts import server
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob, WriteConfig
 from pgctl.ha.types.jobs import ReplayRepositories, Stop

@@ -9,9 +9,9 @@ from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.settings.postgresql_section import ROLES
 from pgctl.model.values import addresses
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import hba
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.units import parse_bool
 
 _TLS = {"disable": (False,), "require": (True,), "verify-ca": (True,), "verify-full": (True,)}

@@ -12,8 +12,7 @@ from typing import NamedTuple
 
 from pgctl.model.members.member import RejectedParameter
 from pgctl.postgresql import files
-from pgctl.postgresql.config import rejections
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, rejections
 from pgctl.primitives.errors import ServerError, explained
 
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")

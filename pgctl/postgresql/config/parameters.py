@@ -10,7 +10,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.settings import managed_parameters
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.units import parse_bool
 
 RECOVERY = (

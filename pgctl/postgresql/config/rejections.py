@@ -11,7 +11,7 @@ from dataclasses import replace
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.settings import managed_parameters
 from pgctl.postgresql.config import parameters
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives import spelling
 
 _MESSAGE = re.compile(r"\b(LOG|WARNING|ERROR|DETAIL|HINT|FATAL):\s+(.*)")

@@ -12,7 +12,7 @@ from pathlib import Path
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.settings import managed_parameters
 from pgctl.postgresql import files, version
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 
 _DATABASE = 16 + 64
 """The offset of the database's OID in a slot's state file, after the header and the name. It is 0 for a physical slot."""

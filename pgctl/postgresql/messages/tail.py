@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import complaints, language
 from pgctl.postgresql.messages.entries import DEFAULT_PREFIX, LONGEST_PREFIX, Entry, Parser

@@ -12,14 +12,12 @@ from pgctl.model.server import outside_links, own_sessions
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import KeptNames
 from pgctl.model.values import json_values
-from pgctl.postgresql import conninfo, files, run
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import conninfo, files, pg_options, run
 from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import copy_isolation, login, outside, restored, script, staging
 from pgctl.postgresql.operations import remove_data as data_removal
-from pgctl.postgresql.process import parameter_check, start
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import parameter_check, postmasters, start
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
 

@@ -17,16 +17,14 @@ from pgctl.config.sections import Credentials
 from pgctl.model.server import clone_plan
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import Upstream
-from pgctl.postgresql import conninfo, files, programs, run, version
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import settings_copy
+from pgctl.postgresql import conninfo, files, pg_options, programs, run, version
+from pgctl.postgresql.config import config_files, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, outside, script, source_size, staging
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations.disk_space import Need
-from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import timeline_history
 from pgctl.primitives.errors import NotBegun, ServerError

@@ -11,7 +11,7 @@ from pathlib import PurePath
 from pgctl.model.server import outside_links
 from pgctl.model.server.outside_links import Link, Links
 from pgctl.postgresql import files
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Row

@@ -19,10 +19,9 @@ from contextlib import suppress
 from pgctl.model.server.server_state import Postmaster
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
-from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.process.progress import STARTUP, ProgressDeadline
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments

@@ -15,7 +15,7 @@ from pgctl.model.server import clone_plan, permissions
 from pgctl.model.server.clone_plan import ClonePlan
 from pgctl.model.server.permissions import Removal
 from pgctl.model.server.server_config import Replacement, Upstream
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone, disk_space, host_files, outside, remove_data, replaced_data
 from pgctl.postgresql.operations.disk_space import Need

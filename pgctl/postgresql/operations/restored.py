@@ -23,8 +23,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, parameter_check, start
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, parameter_check, postmasters, start
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import reserved_timelines
 from pgctl.primitives.errors import ServerError, explained

@@ -11,8 +11,7 @@ from pathlib import Path
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import RestoredBackup
 from pgctl.postgresql import files
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import own_file, parameters, paths, recovery_target
+from pgctl.postgresql.config import config_files, own_file, parameters, paths, recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import restored
 from pgctl.postgresql.process import controldata

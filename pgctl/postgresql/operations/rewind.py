@@ -15,15 +15,11 @@ from contextlib import contextmanager, suppress
 from pgctl.model.server import own_sessions
 from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import ControlData
-from pgctl.postgresql import conninfo, files, version
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import paths, settings_copy
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql import conninfo, files, pg_options, version
+from pgctl.postgresql.config import config_files, config_text, paths, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, rewind_source, rewind_undo
-from pgctl.postgresql.process import fallback, permissions, rewinding
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import fallback, permissions, postmasters, rewinding
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, waldump
 from pgctl.primitives import linux

@@ -15,7 +15,7 @@ from functools import partial
 from pgctl.model.server.error_messages import Subject
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance, script_environment
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.postgresql.run import Finished
 from pgctl.primitives import linux, quoting
 from pgctl.primitives.errors import ServerError

@@ -8,8 +8,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.config import last_run, parameters
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, start, start_errors
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters, start, start_errors
 from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Instant
 

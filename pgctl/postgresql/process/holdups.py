@@ -30,8 +30,7 @@ from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSI
 from pgctl.model.server.server_state import ServerState
 from pgctl.model.stored import sync
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant, Seconds
 

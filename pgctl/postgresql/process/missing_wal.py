@@ -13,10 +13,9 @@ import re
 
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives.units import Instant

@@ -12,10 +12,8 @@ from pgctl.model.members.member import nothing
 from pgctl.model.server.server_config import OverriddenSetting, ServerConfig
 from pgctl.model.settings import managed_parameters, postgresql_section
 from pgctl.model.values import json_values
-from pgctl.postgresql import files
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import own_file, parameters, paths, spellings
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql import files, pg_options
+from pgctl.postgresql.config import config_text, own_file, parameters, paths, spellings
 from pgctl.postgresql.config.spellings import Definition
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata

@@ -18,12 +18,10 @@ from pathlib import Path
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import files, programs
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import own_file, paths, rejections, requirements
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_files, config_text, own_file, paths, rejections, requirements
 from pgctl.postgresql.config.own_file import Line
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 

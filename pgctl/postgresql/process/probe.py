@@ -12,11 +12,17 @@ from typing import Any
 
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import files
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, rewinding, without_session
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import (
+    controldata,
+    holdups,
+    missing_wal,
+    pending_restart,
+    postmasters,
+    rewinding,
+    without_session,
+)
 from pgctl.postgresql.sql import connection, observations, queries, wraparound
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump

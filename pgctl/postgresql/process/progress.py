@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.units import Instant
 
 CHECKPOINTER = "checkpointer"

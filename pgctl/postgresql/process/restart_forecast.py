@@ -10,12 +10,11 @@ from typing import NamedTuple
 
 from pgctl.model.server.server_config import ChangeForecast, ServerConfig
 from pgctl.model.values import merge
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import own_file, paths, spellings
+from pgctl.postgresql import pg_options
+from pgctl.postgresql.config import config_files, own_file, paths, spellings
 from pgctl.postgresql.config.spellings import Definition
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import overridden, postmaster
+from pgctl.postgresql.process import overridden, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.units import Seconds
 
@@ -48,7 +47,7 @@ def of_patch(
     section = merge.merge_patch(dynamic, patch)[0]
     before = _configured(instance, conf, dynamic)
     after = _configured(instance, conf, section)
-    running = _ask(instance) if postmaster.find(instance) else {}  # the next start of a stopped one reads the new values
+    running = _ask(instance) if postmasters.find(instance) else {}  # the next start of a stopped one reads the new values
     needs_restart = (
         name
         for name, parameter in running.items()

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from pgctl.model.server.server_state import Postmaster
 from pgctl.model.server.serving import Cause
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import NoAnswer, SessionRefused
 from pgctl.primitives.errors import ServerError

@@ -13,8 +13,7 @@ from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
 from pgctl.postgresql.messages.tail import Tail
-from pgctl.postgresql.process import controldata, permissions, rewinding, server_lock, start_errors
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, permissions, postmasters, rewinding, server_lock, start_errors
 from pgctl.postgresql.wal import truncated
 from pgctl.primitives import linux
 from pgctl.primitives.errors import ServerError, StillStarting

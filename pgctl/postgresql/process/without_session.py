@@ -14,8 +14,7 @@ from pgctl.model.server.server_state import ControlData, Phase, Postmaster, Serv
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.process import serving
+from pgctl.postgresql.process import postmasters, serving
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump

@@ -13,12 +13,10 @@ from pgctl.model.members.member import RejectedParameter, nothing
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.settings import memory_limits, postgresql_section
-from pgctl.postgresql import files
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import lockout, rejections, requirements
+from pgctl.postgresql import files, pg_options
+from pgctl.postgresql.config import config_files, lockout, rejections, requirements
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.postgresql.process import dry_run, overridden, parameter_check
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds

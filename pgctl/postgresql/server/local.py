@@ -30,8 +30,7 @@ from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, programs, run
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import last_run, recovery_target
+from pgctl.postgresql.config import config_files, last_run, recovery_target
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.messages.tail import Tail
@@ -57,12 +56,12 @@ from pgctl.postgresql.process import (
     holdups,
     missing_wal,
     parameter_check,
+    postmasters,
     probe,
     restart_forecast,
     start,
     start_errors,
 )
-from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process.callbacks import Callbacks
 from pgctl.postgresql.process.progress import CHECKPOINTER, ProgressDeadline
 from pgctl.postgresql.run import Cancelled, Progress
@@ -71,9 +70,8 @@ from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.state import Completion, StateReader
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.postgresql.slots import copy as slot_copy
-from pgctl.postgresql.slots import full_disk
+from pgctl.postgresql.slots import full_disk, physical_slots
 from pgctl.postgresql.slots import logical as logical_slots
-from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import archive, cluster_timelines, padding, segments

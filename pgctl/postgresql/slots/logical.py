@@ -20,9 +20,9 @@ from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import copy as slot_copy
-from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.slots import synced as synced_slots
-from pgctl.postgresql.slots.physical import Step
+from pgctl.postgresql.slots.physical_slots import Step
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
 from pgctl.primitives.errors import ServerError

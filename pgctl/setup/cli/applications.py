@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pgctl.cli import session
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, sql_names
 from pgctl.primitives.errors import OutcomeUnknown, UsageError

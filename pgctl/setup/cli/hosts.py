@@ -9,7 +9,7 @@ from contextlib import suppress
 import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored import membership

@@ -7,8 +7,8 @@ from typing import Any
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.config import load
 from pgctl.model.members.member import Member
 from pgctl.model.reports.etcd_status import EtcdStatus

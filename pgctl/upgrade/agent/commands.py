@@ -6,7 +6,7 @@ from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Rejected
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import MemberName

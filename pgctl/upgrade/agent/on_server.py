@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.model.features.upgrade import UpgradeProgress
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError

@@ -7,8 +7,7 @@ import click
 from pgctl.cli import options, session
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, outcome, permission
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import forecast, member_operations, outcome, permission
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login

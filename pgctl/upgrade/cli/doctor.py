@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step
 from pgctl.model.overview import upgrade_status
 from pgctl.model.stored.cluster import Cluster

@@ -6,8 +6,8 @@ The steps follow from the versions that are running, so the next run continues a
 from collections.abc import Mapping
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.operation import DryRun

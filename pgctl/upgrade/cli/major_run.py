@@ -3,9 +3,8 @@
 from collections.abc import Iterable
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import outcome
-from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations, outcome
+from pgctl.cli.operations.member_operations import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan

@@ -5,10 +5,9 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import outcome
+from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Step, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn
 from pgctl.cli.operations.runner import Runner

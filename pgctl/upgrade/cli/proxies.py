@@ -4,8 +4,7 @@ from collections.abc import Sequence
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import member_operations, settings_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.overview.forecast import Forecast, WritesWait, poolers_wait
 from pgctl.model.stored.cluster import Cluster

@@ -15,8 +15,7 @@ from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, start
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters, start
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql import column_marks, definitions, place, publisher, sessions, subscriber, trial

@@ -5,7 +5,7 @@ Source: PostgreSQL 17, pg_upgrade and initdb.
 
 from collections.abc import Mapping, Sequence
 
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant

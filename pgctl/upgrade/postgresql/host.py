@@ -9,7 +9,7 @@ from pathlib import Path
 from pgctl.model.members.member import RejectedParameter
 from pgctl.postgresql import files, programs
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.postgresql.process import parameter_check
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection

@@ -19,8 +19,7 @@ from pgctl.model.wal import lsns
 from pgctl.postgresql import files, listening, programs
 from pgctl.postgresql.config import paths
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, parameter_check
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, parameter_check, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives import file_versions

@@ -13,8 +13,7 @@ from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone
-from pgctl.postgresql.process import controldata
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes

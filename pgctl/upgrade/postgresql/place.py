@@ -21,7 +21,7 @@ from pathlib import Path
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, staging
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Wall
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from pgctl.model.features.upgrade import SLOTS
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError

@@ -17,7 +17,7 @@ from pgctl.model.server import own_sessions
 from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.run import Finished, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives import quoting

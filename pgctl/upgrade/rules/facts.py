@@ -1,6 +1,6 @@
 """Facts about an upgrade to another major version, in place or live. `ha.facts.server` says how to add one."""
 
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View

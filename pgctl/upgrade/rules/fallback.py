@@ -14,7 +14,7 @@ from pgctl.ha import vacancy
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failsafe
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView
 from pgctl.model.features.upgrade import AUTOMATIC

@@ -16,8 +16,7 @@ from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.replication import divergence, own_data, remote_primary
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild

@@ -19,8 +19,8 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.failover import failover_requests
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import (
     Answer,
     CancelJob,

@@ -18,10 +18,10 @@ from typing import NamedTuple
 
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import changes
-from pgctl.ha.slots.wanted import PHYSICAL
+from pgctl.ha.slots import slot_changes
+from pgctl.ha.slots.wanted_slots import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
@@ -110,7 +110,9 @@ def keep(view: ReadView) -> Plan:
 def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
-    left = tuple(slot.name for slot in physical if changes.step(view, slot, None, leading=False) is changes.Step.DROP)
+    left = tuple(
+        slot.name for slot in physical if slot_changes.step(view, slot, None, leading=False) is slot_changes.Step.DROP
+    )
     return (SetSlots(SlotPlan(drop=left)),) if left else ()
 
 

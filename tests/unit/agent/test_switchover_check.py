@@ -1,7 +1,7 @@
 """A switchover to a member that the leader cannot reach is refused with its address, and so is its dry run."""
 
 from pgctl.agent.commands import switchover_check
-from pgctl.cli.operations import members, switchover_course
+from pgctl.cli.operations import member_operations, switchover_course
 from pgctl.model.failover import failover_checks
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.net import Response
@@ -19,7 +19,7 @@ def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
     reply = switchover_check.refusal(reading.cluster, REQUEST, {**reading.by_name, "db2": timed_out}, NOW, failover=False)
     assert reply.body == "switchover is not possible: no good candidates have been found"
     answer = CallResult(ApiCall("db1", "http://192.0.2.1:8008"), Response(reply.status, reply.headers, reply.body.encode()))
-    assert ADDRESS in switchover_course.with_reason(members.read_answer(answer))
+    assert ADDRESS in switchover_course.with_reason(member_operations.read_answer(answer))
 
 
 def test_a_dry_run_goes_by_the_leaders_observation_and_a_request_lets_it_try():

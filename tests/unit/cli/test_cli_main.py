@@ -99,7 +99,7 @@ def test_list_does_not_load_what_only_other_commands_need(prod: FakeCluster) -> 
     code = "import atexit, sys; from pgctl.cli.main import main; atexit.register(lambda: print(*sys.modules)); main()"
     command = [sys.executable, "-c", code, "-c", str(prod.config), "list"]
     loaded = set(subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT).stdout.split())
-    assert "pgctl.cli.views.cluster" in loaded and "cryptography" not in loaded
+    assert "pgctl.cli.views.cluster_view" in loaded and "cryptography" not in loaded
     ours = {"cli.target", "cli.views.events", "cli.views.namespace", "cli.views.without_store", "rest.client"}
     assert not loaded & {"click.shell_completion", "psycopg2", "tabulate", *(f"pgctl.{name}" for name in ours)}
     assert not [name for name in loaded if name.startswith(features.PACKAGES)]

@@ -8,8 +8,8 @@ import yaml
 
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Narrow, Table
-from pgctl.cli.views import cluster as members
-from pgctl.cli.views.cluster import MemberRow
+from pgctl.cli.views import cluster_view
+from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.members.member import Member, MemberName, Tags
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -141,8 +141,8 @@ def test_a_wide_letter_takes_two_columns() -> None:
 def test_a_cascade_of_ten_thousand_is_a_tree() -> None:
     standbys = [MemberRow(Member(MemberName(f"m{n}"), tags=Tags(replicatefrom=f"m{n - 1}"))) for n in range(1, 10_000)]
     rows = (MemberRow(Member(MemberName("m0")), leader=True), *reversed(standbys))
-    placed = members.as_tree(rows)
-    text = formats.draw(members.table(" T ", placed))
+    placed = cluster_view.as_tree(rows)
+    text = formats.draw(cluster_view.table(" T ", placed))
     assert [(row.name, row.depth) for row in placed] == [(f"m{n}", n) for n in range(10_000)]
     assert "+ m9999 (level 9999)" in text and "  + m1 " in text
 

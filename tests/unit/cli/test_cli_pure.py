@@ -7,11 +7,11 @@ import pytest
 from pgctl.cli import options, target
 from pgctl.cli.commands.control import reinit
 from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.members import RequestOutcome
+from pgctl.cli.operations.member_operations import RequestOutcome
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.cli.views import cluster as members
-from pgctl.cli.views.cluster import MemberRow
+from pgctl.cli.views import cluster_view
+from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.event_history.events import Event, Journal
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.overview import pictures
@@ -177,7 +177,7 @@ def test_nobody_is_lost_from_a_tree() -> None:
     upstreams = {"b": "c", "c": "b", "d": "a", "e": "d", "f": "gone", "g": "g"}
     standbys = [MemberRow(Member(MemberName(name), tags=Tags(replicatefrom=of))) for name, of in upstreams.items()]
     rows = (MemberRow(Member(MemberName("a")), leader=True), *standbys)
-    assert [(row.name, row.depth) for row in members.as_tree(rows)] == [
+    assert [(row.name, row.depth) for row in cluster_view.as_tree(rows)] == [
         ("a", 0),
         ("d", 1),
         ("e", 2),
@@ -191,7 +191,7 @@ def test_nobody_is_lost_from_a_tree() -> None:
 def test_an_old_members_single_position() -> None:
     streaming = Member(MemberName("b"), xlog_location=Lsn(50), replication_state="streaming")
     restoring = Member(MemberName("c"), xlog_location=Lsn(50))
-    first, second = members.rows(pictures.draw(cluster(None, streaming, restoring)))
+    first, second = cluster_view.rows(pictures.draw(cluster(None, streaming, restoring)))
     assert (first.receive.lag, first.replay.lsn) == (50, None)
     assert (second.receive.lsn, second.replay.lag) == (None, 50)
 
@@ -199,7 +199,7 @@ def test_an_old_members_single_position() -> None:
 def test_ports_are_shown_when_they_tell_members_apart() -> None:
     def hosts(*places: tuple[str, int] | None) -> list[str]:
         rows = [MemberRow(Member(MemberName("a")), address=place) for place in places]
-        return [row[1] for row in members.table("", rows).rows]
+        return [row[1] for row in cluster_view.table("", rows).rows]
 
     assert hosts(("h", 5432), ("h", 5432)) == ["h:5432", "h:5432"]
     assert hosts(("h", 5433)) == ["h:5433"]

@@ -14,7 +14,7 @@ from pgctl.cli.output import formats, prompt, times
 from pgctl.config import build, load
 from pgctl.config.reader import Reader
 from pgctl.model.settings import postgresql_section, settings_table
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import parameters
 from pgctl.primitives.errors import UsageError
 from pgctl.setup import placement

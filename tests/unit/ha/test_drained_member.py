@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from pgctl.dcs.kubernetes.options import LabelNames, pod_labels
-from pgctl.ha.replication import upstream
+from pgctl.ha.replication import upstreams
 from pgctl.ha.reporting import member_key
-from pgctl.ha.slots import wanted
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.documents.member_document import write_member
@@ -36,14 +36,14 @@ def test_its_pod_leaves_the_service_of_the_standbys():
 
 
 def test_it_keeps_the_slots_of_a_candidate():
-    assert wanted.keeps_logical(view_of("b")) and "a" in wanted.wanted(view_of("b"), leading=False)
+    assert wanted_slots.keeps_logical(view_of("b")) and "a" in wanted_slots.wanted(view_of("b"), leading=False)
 
 
 def test_the_leader_keeps_its_slot_for_the_announced_time():
     absent = CLUSTER._replace(members=(Member("a"),), status=Status(retain_slots=("a", "b")))
-    view = replace(view_of("a", absent), memory=Memory().put(wanted.Retained((("b", 0),))))
-    assert wanted.retained(view).names == ("a", "b")
-    assert wanted.retained(replace(view, wall=9001)).names == ("a",)
+    view = replace(view_of("a", absent), memory=Memory().put(wanted_slots.Retained((("b", 0),))))
+    assert wanted_slots.retained(view).names == ("a", "b")
+    assert wanted_slots.retained(replace(view, wall=9001)).names == ("a",)
 
 
 @pytest.mark.parametrize(("drained", "followed"), [(False, "b"), (True, "a")])
@@ -52,5 +52,5 @@ def test_a_standby_that_cascades_from_it_follows_the_leader_meanwhile(drained, f
     cascading = Member("c", state="running", tags=tags)
     cluster = CLUSTER._replace(members=(Member("a"), Member("b", state="running", drained=drained), cascading))
     view = view_of("c", cluster)
-    assert upstream.target(replace(view, host=replace(view.host, tags=tags))).name == followed
-    assert wanted.expected_active(view_of("a", cluster), cascading, leading=True) is drained
+    assert upstreams.target(replace(view, host=replace(view.host, tags=tags))).name == followed
+    assert wanted_slots.expected_active(view_of("a", cluster), cascading, leading=True) is drained

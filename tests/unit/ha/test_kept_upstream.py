@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha import update_memory
-from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication import upstreams
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.view import JobState
 from pgctl.model.server.server_config import ServerConfig, Upstream

@@ -6,10 +6,8 @@ import pytest
 
 from pgctl.ha import update_memory
 from pgctl.ha.reporting import member_key
-from pgctl.ha.slots import changes
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.slots.wanted import Retained
+from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
+from pgctl.ha.slots.wanted_slots import Retained
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync.planner import PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import View
@@ -113,7 +111,7 @@ def test_settings_that_cannot_be_read_drop_nothing() -> None:
 
     def gone(config: dict[str, object]) -> tuple[str, ...]:
         there = replace(view.server, slots=(barman,))
-        return changes.plan(replace(view, cluster=cluster._replace(config=config), server=there), leading=True).drop
+        return slot_changes.plan(replace(view, cluster=cluster._replace(config=config), server=there), leading=True).drop
 
     assert gone({}) == gone({"ignore_slots": [{"name": "other"}], "slots": {"a": None}}) == ("backup_barman",)
     assert gone({"ignore_slots": {"backup_barman": {"type": "physical"}}}) == gone({"ignore_slots": ["backup_barman"]}) == ()
@@ -132,14 +130,14 @@ def _with_lost_feed(leader: str, **positions: int) -> View:
 
 def test_an_invalidated_logical_slot_is_kept_and_reported_so_its_consumer_gets_an_error() -> None:
     view = _with_lost_feed("a", feed=0x5000000)
-    assert changes.plan(view, leading=True).drop == ()
+    assert slot_changes.plan(view, leading=True).drop == ()
     assert "feed" not in wanted_slots.positions(view)
     assert [problem[:32] for problem in member_key.problems(view)] == ["logical slot feed is invalidated"]
 
 
 def test_a_standby_replaces_an_invalidated_logical_slot_only_if_the_leader_has_a_sound_one() -> None:
-    assert changes.plan(_with_lost_feed("b-1"), leading=False).drop == ()
-    assert changes.plan(_with_lost_feed("b-1", feed=0x5000000), leading=False).drop == ("feed",)
+    assert slot_changes.plan(_with_lost_feed("b-1"), leading=False).drop == ()
+    assert slot_changes.plan(_with_lost_feed("b-1", feed=0x5000000), leading=False).drop == ("feed",)
 
 
 def _next(view: View, *slots: Slot, **changes: object) -> View:
@@ -188,7 +186,7 @@ def test_a_standby_cluster_drops_its_failover_slot_if_it_can(synced) -> None:
     view = _of_feed("a", feed=0x5000000)
     following = view.cluster._replace(settings=view.settings._replace(standby_cluster=StandbyCluster(host="other")))
     demoted = _next(replace(view, cluster=following), replace(FEED, failover=True, synced=synced), phase=Phase.STANDBY)
-    assert changes.plan(demoted, leading=True).drop == (() if synced else ("feed",))
+    assert slot_changes.plan(demoted, leading=True).drop == (() if synced else ("feed",))
 
 
 def test_a_slot_is_created_if_it_is_new_or_was_dropped_on_the_primary() -> None:

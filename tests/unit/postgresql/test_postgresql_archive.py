@@ -5,7 +5,7 @@ from pathlib import Path
 
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive
 

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql import run
+from pgctl.postgresql import pg_options, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone, script
 from pgctl.primitives.errors import ServerError

@@ -8,12 +8,10 @@ import pytest
 
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.model.server.server_config import ServerConfig, Upstream
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import paths, settings_copy
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql import pg_options
+from pgctl.postgresql.config import config_files, config_text, paths, settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError
 

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from pgctl.model.server.server_config import ServerConfig, Upstream
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql import pg_options
+from pgctl.postgresql.config import config_text
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 
 UPSTREAM = Upstream("beta", "10.0.0.2", 5433, "alpha")
 

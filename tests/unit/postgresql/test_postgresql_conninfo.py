@@ -9,7 +9,7 @@ from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.clock import SystemClock
 
 ROLE = Credentials("replicator", "se:cr\\et", {"sslmode": "require", "sslnegotiation": "direct"})

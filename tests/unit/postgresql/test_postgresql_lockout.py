@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.postgresql import options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import lockout
 
 SECTION = PostgresSection(
@@ -18,7 +18,7 @@ OPEN = ["host all all all md5", "host replication all all md5"]
 
 
 def locked_out(lines, before=OPEN, key="pg_hba", **more):
-    now, new = options.merge({}, {"pg_hba": before, "use_pg_rewind": True, **more}), options.merge({}, {key: lines})
+    now, new = pg_options.merge({}, {"pg_hba": before, "use_pg_rewind": True, **more}), pg_options.merge({}, {key: lines})
     return [each.reason.split(" out ")[1].split(" (")[0] for each in lockout.locked_out(SECTION, now, new)]
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from pgctl.model.settings import managed_parameters
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.options import Options
+from pgctl.postgresql import pg_options
+from pgctl.postgresql.pg_options import Options
 
 
 def test_a_local_key_replaces_the_dynamic_one_as_a_whole() -> None:

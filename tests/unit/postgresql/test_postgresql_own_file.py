@@ -4,8 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.postgresql.config import own_file
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, own_file
 from pgctl.primitives.errors import ServerError
 
 

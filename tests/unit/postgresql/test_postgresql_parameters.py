@@ -8,7 +8,7 @@ from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.clock import SystemClock

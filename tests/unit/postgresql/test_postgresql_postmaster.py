@@ -13,7 +13,7 @@ import pytest
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_state import Postmaster
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import postmasters
 from pgctl.primitives import linux
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Seconds

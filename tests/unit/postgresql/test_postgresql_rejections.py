@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.model.members.member import RejectedParameter
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import rejections
 
 

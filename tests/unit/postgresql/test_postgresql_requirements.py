@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import requirements
 
 

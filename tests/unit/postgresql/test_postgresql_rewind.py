@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pgctl.config.sections import Credentials
 from pgctl.model.server.server_config import ServerConfig, Upstream
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login, rewind
 

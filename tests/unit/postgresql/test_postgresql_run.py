@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import PostgresSection
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql import run
+from pgctl.postgresql import pg_options, run
 from pgctl.postgresql.instance import Instance, child_environment, script_environment
 from pgctl.postgresql.process.callbacks import Callbacks
 from pgctl.postgresql.run import Finished

@@ -7,7 +7,7 @@ from pgctl.config.sections import Credentials
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
-from pgctl.postgresql.process import postmaster, start
+from pgctl.postgresql.process import postmasters, start
 from pgctl.primitives.units import Instant
 
 
@@ -41,7 +41,7 @@ def test_a_file_of_the_last_server_with_the_same_pid_does_not_say_that_this_one_
         with subprocess.Popen(["sleep", "0.1"]) as server:
             rows = [str(server.pid), instance.section.data_dir, "1700000000", "5432", "/tmp", "*", "", "ready   "]
             instance.pid_file.write_text("\n".join(rows) + "\n")
-            before = postmaster.read_pid_file(instance.pid_file)
+            before = postmasters.read_pid_file(instance.pid_file)
             if by_itself:
                 instance.pid_file.write_text("\n".join([*rows[:2], "1700000009", *rows[3:]]) + "\n")
             deadline = Instant(instance.clock.now() + 20)

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.layout import Layout
-from pgctl.postgresql.config import own_file
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, own_file
 from pgctl.primitives.errors import ServerError
 from pgctl.setup import debian_entry, repair
 

@@ -9,8 +9,7 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.model.features.backups import BackupState, RepositoryState
-from pgctl.postgresql.config import own_file
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.config import config_text, own_file
 from pgctl.setup import facts, host, leaving
 from pgctl.setup.cli.commands import leave
 from pgctl.setup.facts import Server

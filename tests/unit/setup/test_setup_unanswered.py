@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from pgctl.cli.operations import members
+from pgctl.cli.operations import member_operations
 from pgctl.primitives.errors import RequestRefused, StoreUnreachable
 from pgctl.setup import etcd_members
 from pgctl.setup.cli import votes
@@ -14,7 +14,7 @@ from tests.unit.verdict import readings
 
 def test_a_standby_does_not_leave_a_leader_of_which_only_the_key_is_left(monkeypatch):
     cluster = readings.healthy()
-    monkeypatch.setattr(members, "ask_cluster", lambda *_: readings.read(cluster, lost=("a",)).by_name)
+    monkeypatch.setattr(member_operations, "ask_cluster", lambda *_: readings.read(cluster, lost=("a",)).by_name)
     with pytest.raises(RequestRefused, match="the leader a does not answer"):
         leave._check(Mock(), cluster, "b")
 

@@ -8,8 +8,7 @@ import pytest
 
 from pgctl.agent.api import overview
 from pgctl.agent.api.members import NO_ANSWERS
-from pgctl.cli.views import cluster as cluster_view
-from pgctl.cli.views import verdict as view
+from pgctl.cli.views import cluster_view, verdict_view
 from pgctl.model.members.member import PendingParameter, ScheduledRestart
 from pgctl.model.overview import forecast, pictures
 from pgctl.model.overview.pictures import WalLag
@@ -82,7 +81,7 @@ def test_a_standby_behind_a_closed_port_can_take_over():
     (finding,) = verdict.needs_person
     assert verdict.failover.candidates == ("b",) and "told the DCS up to 30 s ago" in verdict.failover.text
     assert "firewall" in finding.remedy and "start" not in finding.remedy
-    assert "The state of b is from the DCS, and up to 30 s old." in view.render(reading, verdict).pretty
+    assert "The state of b is from the DCS, and up to 30 s old." in verdict_view.render(reading, verdict).pretty
     assert reboot.blockers(reading, "a")
 
 
@@ -107,7 +106,11 @@ def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
     last = documents.read_cluster("prod", documents.cluster(before))
     now = site.cluster("a", "b", "c", leader=leader)
     reading = read(None, seen=now, lost=lost, last=last, store_error=StoreUnreachable("no etcd"))
-    assert {line.name: line.role for line in view.members(reading)} == {"a": role, "b": "Sync Standby", "c": "Replica"}
+    assert {line.name: line.role for line in verdict_view.members(reading)} == {
+        "a": role,
+        "b": "Sync Standby",
+        "c": "Replica",
+    }
 
 
 def test_doctor_names_the_checks_that_it_could_not_make(prod):

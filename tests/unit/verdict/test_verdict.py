@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.cli.views import verdict as view
+from pgctl.cli.views import verdict_view
 from pgctl.model.documents import report_document
 from pgctl.model.event_history.events import Event
 from pgctl.model.overview import forecast
@@ -173,7 +173,7 @@ def test_a_lost_primary_is_the_only_fault_of_the_standbys_that_miss_it():
 def test_lag_is_counted_from_the_leaders_answer():
     reading = read(healthy())
     ahead = tuple(replace(each, lsn=Lsn(END + 10 * MB)) if each.primary else each for each in reading.answers)
-    assert [line.lag_bytes for line in view.members(replace(reading, answers=ahead))] == [None, 10 * MB, 10 * MB]
+    assert [line.lag_bytes for line in verdict_view.members(replace(reading, answers=ahead))] == [None, 10 * MB, 10 * MB]
 
 
 @pytest.mark.parametrize("leader", ["a", None])

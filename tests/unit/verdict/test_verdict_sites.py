@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
-from pgctl.cli.views import verdict as verdict_view
+from pgctl.cli.views import verdict_view
 from pgctl.model.documents import tags
 from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
 from pgctl.model.reports.etcd_status import EtcdStatus

@@ -14,7 +14,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.model.features.backups import Ordinal
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from pgctl.backup.postgresql.archives.source import Source
 from pgctl.model.wal import timelines
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
-from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive
 from pgctl.primitives.errors import ServerError, explained

@@ -12,8 +12,8 @@ from click.shell_completion import CompletionItem
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings as settings_operations
-from pgctl.cli.operations.settings import ParameterCheck, Restarts
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations.settings_operations import ParameterCheck, Restarts
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text

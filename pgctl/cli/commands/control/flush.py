@@ -6,8 +6,8 @@ import click
 
 from pgctl.cli import choices, options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import request_conflicts

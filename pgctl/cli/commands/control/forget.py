@@ -4,9 +4,8 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.cli import options, own_hosts, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import forecast, member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import slot_name

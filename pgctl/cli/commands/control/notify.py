@@ -4,7 +4,7 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import formats
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import operations

@@ -2,7 +2,7 @@
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError

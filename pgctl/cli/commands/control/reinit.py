@@ -8,10 +8,9 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, jobs, outcome, permission
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import forecast, jobs, member_operations, outcome, permission
 from pgctl.cli.operations.jobs import JobState
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.members import states

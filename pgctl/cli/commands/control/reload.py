@@ -2,9 +2,8 @@
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import forecast, member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.primitives.errors import ExitCode
 from pgctl.rest import operations

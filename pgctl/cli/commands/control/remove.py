@@ -8,7 +8,7 @@ from pgctl.cli import options, patronictl, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError

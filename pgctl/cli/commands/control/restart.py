@@ -11,8 +11,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, permission, restart_forecast, rolling_restart
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import forecast, member_operations, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, current

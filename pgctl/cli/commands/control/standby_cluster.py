@@ -8,8 +8,7 @@ import click
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, monitor, outcome
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import forecast, monitor, outcome, settings_operations
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput

@@ -6,9 +6,8 @@ of a pause decide which server may start as the primary.
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, outcome, stop_and_start
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import forecast, member_operations, outcome, stop_and_start
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.overview import pictures
 from pgctl.model.stored import membership

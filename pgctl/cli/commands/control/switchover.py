@@ -4,8 +4,7 @@ import click
 
 from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, outcome, permission
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import forecast, member_operations, outcome, permission
 from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times

@@ -7,12 +7,11 @@ import click
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
-from pgctl.cli.views import verdict as verdict_view
-from pgctl.cli.views import without_store
+from pgctl.cli.views import verdict_view, without_store
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import Member
 from pgctl.model.overview import agent_advice

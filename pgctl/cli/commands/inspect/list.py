@@ -14,7 +14,7 @@ from pgctl.cli import options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster

@@ -8,8 +8,7 @@ from pgctl.cli import options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.fleet import Unread
-from pgctl.cli.views import fleet_status
-from pgctl.cli.views import verdict as verdict_view
+from pgctl.cli.views import fleet_status, verdict_view
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.primitives.escapes import escape

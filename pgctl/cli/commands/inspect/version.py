@@ -5,7 +5,7 @@ import click
 import pgctl
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode

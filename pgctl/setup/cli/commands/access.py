@@ -11,7 +11,7 @@ import click
 
 from pgctl.cli import options, relayed_store
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import access_file

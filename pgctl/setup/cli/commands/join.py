@@ -6,7 +6,7 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import settings_operations
 from pgctl.cli.output import prompt
 from pgctl.model.failover import sites
 from pgctl.model.settings import memory_limits

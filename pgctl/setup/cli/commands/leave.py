@@ -11,8 +11,7 @@ import click
 from pgctl.cli import options
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import switchover
+from pgctl.cli.operations import member_operations, switchover
 from pgctl.cli.output import prompt
 from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal

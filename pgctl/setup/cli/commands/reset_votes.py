@@ -4,8 +4,7 @@ from contextlib import closing, suppress
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import switchover
+from pgctl.cli.operations import member_operations, switchover
 from pgctl.cli.output import prompt
 from pgctl.model.failover import failover_outcome
 from pgctl.model.reports.etcd_status import EtcdStatus, tolerance

@@ -11,7 +11,7 @@ from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations import settings_operations
 from pgctl.config import distribution
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster

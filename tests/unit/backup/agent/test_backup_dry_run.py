@@ -9,7 +9,7 @@ from pgctl.backup import operations
 from pgctl.backup.agent import dry_run
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
+from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.errors import NotBegun
 from tests.unit.agent.fakes import PATIENCE, FakeClock, shared_services
 

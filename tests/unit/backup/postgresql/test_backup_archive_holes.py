@@ -8,7 +8,7 @@ from pgctl.backup.agent.archive_watch import Watch, with_hole
 from pgctl.backup.postgresql import archive_holes
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive_backlog
 from pgctl.primitives.clock import SystemClock

@@ -8,7 +8,7 @@ import pytest
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import pg_options
 from pgctl.postgresql.run import Finished
 from pgctl.primitives.errors import ServerError
 

@@ -16,8 +16,7 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
-from pgctl.postgresql import files
-from pgctl.postgresql import options as pg_options
+from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, script, set_aside

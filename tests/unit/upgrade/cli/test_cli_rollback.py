@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.cli import target
-from pgctl.cli.views import cluster as members
-from pgctl.cli.views import cluster as views
+from pgctl.cli.views import cluster_view
 from pgctl.model.documents.cluster_documents import write_upgrade
 from pgctl.model.documents.member_document import read_member, write_member
 from pgctl.model.features.backups import BackupState, RepositoryState
@@ -66,12 +65,14 @@ def test_the_rollback_says_who_has_a_standby_and_for_how_long_nobody_has() -> No
 
 def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> None:
     cluster = led_by("b")
-    assert members.role(cluster, "a") == "Subscriber" and members.role(cluster, "c") == "Replica"
+    assert cluster_view.role(cluster, "a") == "Subscriber" and cluster_view.role(cluster, "c") == "Replica"
     assert [member.name for member in target.select_members(cluster, role="replica")] == ["c"]
-    (line,) = views.footer(cluster)
+    (line,) = cluster_view.footer(cluster)
     assert "a keeps PostgreSQL 15, and is 2 MB behind: `pgctl upgrade --back` rolls back to it" in line
-    assert "and is unreachable" in views.rollback_state(led_by("b", KEPT, "b", "c"))
-    assert "behind" not in views.rollback_state(cluster._replace(leader=None)), "the slots are older than its last position"
+    assert "and is unreachable" in cluster_view.rollback_state(led_by("b", KEPT, "b", "c"))
+    assert "behind" not in cluster_view.rollback_state(cluster._replace(leader=None)), (
+        "the slots are older than its last position"
+    )
 
 
 @pytest.mark.parametrize(
@@ -83,11 +84,11 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 )
 def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
-    assert words in views.footer(cluster)[0]
+    assert words in cluster_view.footer(cluster)[0]
     (found,) = doctor.no_rollback(cluster, Reading("prod", AT))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
     finished = led_by("b", KEPT._replace(back_step=Step.GIVEN_UP, back=""))
-    assert views.footer(finished) == () and not list(doctor.no_rollback(finished, Reading("prod", AT)))
+    assert cluster_view.footer(finished) == () and not list(doctor.no_rollback(finished, Reading("prod", AT)))
     assert not list(doctor.no_rollback(led_by("b"), Reading("prod", AT)))
 
 
@@ -149,7 +150,7 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
     cloning = cluster.members[2]._replace(upgrade=UpgradeProgress("cloning", bytes=MB, bytes_total=4 * MB, seconds_left=90))
     cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
     note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90 s left; replication lag 2 MB."
-    assert note in views.footer(cluster)[0]
+    assert note in cluster_view.footer(cluster)[0]
     (found,) = doctor.under_way(cluster, Reading("prod", AT))
     assert note in found.evidence and found.remedy.endswith("`pgctl upgrade prod --cancel`")
     assert not list(doctor.under_way(led_by("b"), Reading("prod", AT)))
@@ -157,7 +158,7 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
 
 def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
     cluster = led_by("b", KEPT, "a", "c")._replace(leader=None)
-    assert "falls back to a by `pgctl upgrade --back`, which loses what only b has" in views.footer(cluster)[0]
+    assert "falls back to a by `pgctl upgrade --back`, which loses what only b has" in cluster_view.footer(cluster)[0]
     assert [each.severity for each in doctor.under_way(cluster, Reading("prod", AT))] == ["error"]
 
 

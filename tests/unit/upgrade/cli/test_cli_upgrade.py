@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members
+from pgctl.cli.operations import member_operations
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName, RejectedParameter
 from pgctl.model.reports.etcd_status import EtcdHost
@@ -521,7 +521,7 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
     leader, away, back = member("a", "primary", 1), member("b", "replica", 1), member("b", "replica", 1, "streaming")
     context = Waiting(*[state(leader, away)] * back_after, state(leader, back))
     asked = []
-    accepted = members.MemberResult("a", members.RequestOutcome.DONE)
+    accepted = member_operations.MemberResult("a", member_operations.RequestOutcome.DONE)
     monkeypatch.setattr(major_run, "_ask", lambda *request: asked.append(context.time) or accepted)
     major_run.request(context, state(leader, back), operations.UPGRADE, Upgrade(17, first="b"))
     assert asked == [waited]

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.cli.views import cluster as cluster_view
+from pgctl.cli.views import cluster_view
 from pgctl.model.overview.pictures import MemberPicture, Picture, Source
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape

@@ -11,7 +11,7 @@ others too, because a consumer may have used the partner's slot of that name.
 from typing import NamedTuple
 
 from pgctl.ha import emptied_dcs
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import WantedSlot
 from pgctl.model.server.server_state import Phase

@@ -21,10 +21,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from enum import StrEnum
 
-from pgctl.ha.slots import droppable
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import lost as lost_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import droppable, logical_slots, lost_slots, wanted_slots
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import LITTLE_WAL, SlotPlan, WantedSlot

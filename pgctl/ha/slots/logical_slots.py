@@ -21,8 +21,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.slots import lost as lost_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import lost_slots, wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.ha.vacancy import Vacancy

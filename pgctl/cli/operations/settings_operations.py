@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import Member, RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer

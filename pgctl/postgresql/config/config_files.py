@@ -8,10 +8,17 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.postgresql import conninfo, files, version
-from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import dcs_copies, edits, own_file, parameters, paths, recovery_target, settings_copy
-from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql import conninfo, files, pg_options, version
+from pgctl.postgresql.config import (
+    config_text,
+    dcs_copies,
+    edits,
+    own_file,
+    parameters,
+    paths,
+    recovery_target,
+    settings_copy,
+)
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import cluster_timelines, reserved_timelines, resets

@@ -9,8 +9,7 @@ from typing import NamedTuple
 
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots import logical_slots, wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
