@@ -57,16 +57,16 @@ class CycleResult:
 def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
     view = yield from _read_cluster_and_server(initial_view)
-    view = outdated_dcs.corrected(view)
+    view = outdated_dcs.with_lost_promotion(view)
     view = replace(view, memory=update_memory.update(view, rulebook.observers))
-    view = foreign_timeline.keep_out(view)
+    view = foreign_timeline.ineligible_if_foreign(view)
     if early_loss.just_vanished(view):
         now = yield ReadClock()
         view = replace(view, memory=view.memory.put(early_loss.after_vanishing(view, now)))
     yield ShowView(view)
 
     view = yield from _ask_further_questions(view)
-    view = outdated_dcs.corrected(view)  # the other members' answers may show what the DCS has lost
+    view = outdated_dcs.with_lost_promotion(view)  # the other members' answers may show what the DCS has lost
     view = yield from _refresh_lease(view)
 
     decision = decide.decide(view, rulebook)

@@ -87,7 +87,7 @@ def permit(view: View, effect: Request[Answer]) -> Request[Answer]:
 def _why_keep_slots(view: ReadView, names: Collection[str]) -> str | None:
     """Returns why one of these slots must not be dropped, or None if all of them may."""
     for slot in view.server.slots:
-        if slot.name in names and (reason := droppable.objection(view, slot)):
+        if slot.name in names and (reason := droppable.reason_to_keep(view, slot)):
             return reason
     return None
 

@@ -70,7 +70,7 @@ def _peers(view: View) -> AskPeers | None:
     if server_facts.handing_over(view) and (stopped or ending):
         return switchover.members_to_ask(view)
     restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
-    if (where is Situation.LAME or restarting) and own_data.unverified(view):
+    if (where is Situation.LAME or restarting) and own_data.may_have_lost_wal(view):
         return AskPeers(candidates.electorate(view), current=True)
     if crash_recovery.failover_quicker_in(view) == 0:
         # Against a short recovery, even the backlog that a standby got since its last cycle counts.

@@ -50,7 +50,7 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
 
 def _has_no_stream(view: View) -> bool:
     is_idle = view.server.phase is Phase.STANDBY and view.server.replication_state != "streaming"
-    return is_idle and remote_primary.section(view) is None
+    return is_idle and remote_primary.standby_cluster(view) is None
 
 
 def _operator_may_be_at_work(view: ReadView) -> bool:

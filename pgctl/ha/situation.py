@@ -82,4 +82,4 @@ def situation(view: View) -> Situation:
         return Situation.RACE if cluster.known_identifier else Situation.UNRECORDED
     if not is_leader:
         return Situation.FOLLOW
-    return Situation.LEAD if remote_primary.section(view) is None else Situation.STANDBY_LEAD
+    return Situation.LEAD if remote_primary.standby_cluster(view) is None else Situation.STANDBY_LEAD

@@ -133,7 +133,7 @@ def test_the_reset_of_an_upgrade_has_lost_nothing(pair):
     stop_fast(beta)
     data_upgrade(alpha.server).begin_timeline(3, soon())
     alpha.server.start(alpha.primary_conf(), deadline=soon())
-    assert not resets.separates(beta.server.configured(), alpha.upstream(), beta.look().control, soon())
+    assert not resets.upstream_was_reset(beta.server.configured(), alpha.upstream(), beta.look().control, soon())
 
 
 @pytest.mark.parametrize("slot", ["dropped", "invalidated"])

@@ -9,7 +9,7 @@ from datetime import datetime
 
 import pytest
 
-from pgctl.ha.reporting.downtime import UNNOTICED
+from pgctl.ha.reporting.downtime import MAX_UNNOTICED_STALL
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import Event
 from tests.chaos import clients, invariants
@@ -106,7 +106,7 @@ def test_after_two_power_cuts_with_no_commit_between(build: Build) -> None:
     cluster.wait("the event", lambda: bool(starts()), 120)
     event = starts()[-1]
     since_commit = datetime.fromisoformat(event.at).timestamp() - begun
-    assert event.refused.most is None or event.refused.most >= since_commit + UNNOTICED - 1
+    assert event.refused.most is None or event.refused.most >= since_commit + MAX_UNNOTICED_STALL - 1
 
 
 def test_after_a_switchover_that_failed(build: Build) -> None:

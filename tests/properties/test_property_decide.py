@@ -79,7 +79,7 @@ def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
     """It does not acquire the leader lock, is not promoted, and a primary that leads is stopped."""
     if not view.host.watchdog_error:
         return
-    if view.server.phase is Phase.STANDBY and remote_primary.section(view) is None:
+    if view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None:
         assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view, RULES).effects)
         assert not any(isinstance(job, j.Promote) for job in jobs(view))
     if situation(view) is Situation.LEAD and view.server.phase is Phase.PRIMARY and view.lease.held:
@@ -195,7 +195,7 @@ def data_is_removed_only_where_it_is_allowed(view: View) -> None:
             assert job.why and job.rule
             assert view.cluster is not None and view.cluster.leader_name not in (None, view.me)
             allowed = view.server.replace_unrewound if view.recall(Retries).rewind_failures else view.server.replace_diverged
-            proven = divergence.diverged(view) is True and not divergence.unproven(view)
+            proven = divergence.diverged(view) is True and not divergence.is_unproven(view)
             assert job.requested or (allowed and ((proven and job.own_wal) or view.missing_wal))
 
 
@@ -224,8 +224,8 @@ def a_wiped_store_turns_no_primary_into_a_standby(view: View) -> None:
     cluster = view.cluster
     if cluster is None or cluster.config is not None or view.server.phase is not Phase.PRIMARY:
         return
-    assert remote_primary.section(view) is None
-    assert "standby_cluster" not in (remote_primary.document(view) or {})
+    assert remote_primary.standby_cluster(view) is None
+    assert "standby_cluster" not in (remote_primary.initial_config(view) or {})
 
 
 def test_ids_are_unique_numbered_and_the_last_row_always_matches() -> None:

@@ -27,8 +27,8 @@ def given(block: list[str]) -> list[str]:
 def decided(block: list[str]) -> tuple[View, Decision]:
     """The view that a scenario gives, its memory up to date, and what is decided on it."""
     view = reader.read([line for line in given(block) if not line.startswith("#")])
-    view = outdated_dcs.corrected(view)
-    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, RULES.observers)))
+    view = outdated_dcs.with_lost_promotion(view)
+    view = foreign_timeline.ineligible_if_foreign(replace(view, memory=update_memory.update(view, RULES.observers)))
     return view, decide.decide(view, RULES)
 
 

@@ -83,7 +83,7 @@ def as_failure(events, event, add=own_events._add):
         ((downtime, "needs_standbys", lambda view: False), only("reboot", Mode.STRICT), "told downtimes are true"),
         ((LocalServer, "own_wal", lambda *_: LostWal(8, 1)), LOSES_COMMITS, "told losses are true"),
         ((leader_change, "_own_account", lambda *_: None), only("cut store"), "a plain fault is explained"),
-        ((downtime, "until", lambda *_: None), only("lose host"), "a plain fault is explained"),
+        ((downtime, "ended_at", lambda *_: None), only("lose host"), "a plain fault is explained"),
         ((own_events, "_add", as_failure), only("reboot"), "routine work is quiet"),
     ],
 )

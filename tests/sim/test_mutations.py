@@ -345,7 +345,7 @@ def test_nor_do_its_other_seeds(plan: Callable[[int], Plan]) -> None:
     assert {seed: found for seed in range(SEEDS) if (found := violated(plan, seed))} == {}
 
 
-def silently(view, keep_out=foreign_timeline.keep_out):
+def silently(view, keep_out=foreign_timeline.ineligible_if_foreign):
     """The member stays out of the race, and does not report why."""
     return replace(keep_out(view), memory=view.memory)
 
@@ -354,8 +354,8 @@ def silently(view, keep_out=foreign_timeline.keep_out):
 @pytest.mark.parametrize(
     ("name", "broken", "invariant"),
     [
-        ("why", lambda view: None, "foreign timeline never leads"),
-        ("keep_out", silently, "stranded cluster asks for help"),
+        ("evidence", lambda view: None, "foreign timeline never leads"),
+        ("ineligible_if_foreign", silently, "stranded cluster asks for help"),
     ],
 )
 def test_an_agent_that_mishandles_a_foreign_timeline_is_found(monkeypatch, name, broken, invariant) -> None:

@@ -221,7 +221,7 @@ def _restored_to(view: View) -> str:
 
 def _disk(view: View) -> dict[str, DiskSpace] | None:
     def space(free: int, total: int, *, wal: bool) -> DiskSpace:
-        left = exhaustion.full_in(view, wal=wal)
+        left = exhaustion.seconds_until_full(view, wal=wal)
         return DiskSpace(free, total, None if left is None else round(left))
 
     disk = view.server.disk

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import Literal
 
-from pgctl.ha.reporting.own_events import LONGEST
+from pgctl.ha.reporting.own_events import MAX_MESSAGE_LENGTH
 from pgctl.ha.types.view import MemberRequest
 from pgctl.model.event_history.events import Event
 from pgctl.model.members.member import ScheduledRestart
@@ -28,7 +28,7 @@ class EndedRequests:
         why: str = "",
     ) -> None:
         at = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="milliseconds")
-        event = Event(at, what, self._member, by=request.by, ended_by=ended_by, why=why[:LONGEST])
+        event = Event(at, what, self._member, by=request.by, ended_by=ended_by, why=why[:MAX_MESSAGE_LENGTH])
         if isinstance(request, FailoverRequest):
             kind = "switchover" if request.switchover else "failover"
             due = request.scheduled_at.isoformat() if request.scheduled_at else ""

@@ -62,7 +62,7 @@ class Watch:
         """
         self._history_due = 0.0
         names = archive_holes.left_behind(instance)
-        due = names and not archive.always(instance.options.parameters) and self._attempt(instance)
+        due = names and not archive.archives_as_standby(instance.options.parameters) and self._attempt(instance)
         if due and archive_holes.archive_left_behind(instance, names):
             self._failures, self._due = 0, 0.0
         return bool(names)

@@ -22,7 +22,7 @@ from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
-from pgctl.postgresql.wal.archive_backlog import Backlog, mark
+from pgctl.postgresql.wal.archive_backlog import Backlog, status_file
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -47,7 +47,7 @@ def under_way(instance: Instance) -> tuple[str, ...]:
 
 def unblock(instance: Instance, backlog: Backlog) -> None:
     """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
-    given = [path for name in backlog.held if (path := mark(instance, name, "ready")).exists()]
+    given = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
     for path in given if given and archive_command(instance) else ():
         files.remove_if_there(path)
         wake_archiver(instance)
@@ -70,10 +70,10 @@ def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
     A failure of the `first` attempt is not reported if the archive can be asked again: the former primary may be
     archiving the same file.
     """
-    if not mark(instance, continuity.history_name(backlog.timeline), "done").exists():
+    if not status_file(instance, continuity.history_name(backlog.timeline), "done").exists():
         return backlog  # the archiver begins with this file, so the archive is out of reach, and says nothing about ours
     here = (name for name in backlog.held if (instance.wal_dir / name).exists())
-    held = [name for name in here if not mark(instance, name, "done").exists()]
+    held = [name for name in here if not status_file(instance, name, "done").exists()]
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         first = first and bool(fetcher.command)
         if fetcher.command and fetcher.history(backlog.timeline) is not None:
@@ -86,7 +86,7 @@ def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
             refused = [name for name in held if not _offer(instance, name)]
             left, before = [name for at, name in enumerate(refused) if name != held[at]], ""
     if not archive_command(instance):  # an archive_library, which only the archiver can call
-        held = [name for name in held if not mark(instance, name, "ready").exists()]
+        held = [name for name in held if not status_file(instance, name, "ready").exists()]
     missing = left[-1] if left else before
     if missing and not first and _backed_up_after(instance, missing):
         left, before, missing = [], "", ""
@@ -119,13 +119,13 @@ def _replace(fetcher: Fetcher, name: str) -> bool:
     if _offer(fetcher.instance, name) and (_has(fetcher, name) or not fetcher.file.exists()):
         log.info("archived a segment that the former primary had not  segment=%s", name)
         return True
-    files.remove_if_there(mark(fetcher.instance, name, "done"))
+    files.remove_if_there(status_file(fetcher.instance, name, "done"))
     return False
 
 
 def _offer(instance: Instance, name: str) -> bool:
     """Whether archive_command accepts the file. Without such a command the file is left to the archiver."""
-    command, ready = archive_command(instance), mark(instance, name, "ready")
+    command, ready = archive_command(instance), status_file(instance, name, "ready")
     files.write(ready, "")  # asynchronous programs archive the files that have this mark, whichever they are given
     if not command:
         return True
@@ -140,8 +140,8 @@ def _offer(instance: Instance, name: str) -> bool:
 
 
 def _done(instance: Instance, name: str) -> None:
-    files.write(mark(instance, name, "done"), "")
-    files.remove_if_there(mark(instance, name, "ready"))
+    files.write(status_file(instance, name, "done"), "")
+    files.remove_if_there(status_file(instance, name, "ready"))
 
 
 def _backed_up_after(instance: Instance, segment: str) -> bool:
@@ -160,7 +160,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     The archiver offers it only once. Archiving may have been off then, or gone elsewhere. Raises ServerError.
     """
     name = continuity.history_name(timeline)
-    if mark(instance, name, "ready").exists() and not mark(instance, name, "done").exists():
+    if status_file(instance, name, "ready").exists() and not status_file(instance, name, "done").exists():
         return False
     _done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
@@ -171,11 +171,11 @@ def archive_history(instance: Instance, timeline: int) -> bool:
 def left_behind(instance: Instance) -> list[str]:
     """The segments that this standby had yet to archive when it was the primary, oldest first."""
     ready = {path.stem for path in (instance.wal_dir / "archive_status").glob("*.ready") if segments.is_name(path.stem)}
-    history = timeline_history.of(instance, segments.newest_timeline(instance) or 1) if ready else None
+    history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1) if ready else None
     if history is None:
         return []
     oldest = min(name[8:] for name in ready)
-    recent = takewhile(lambda name: name[8:] >= oldest, archive_backlog.inherited(history, segments.size(instance)))
+    recent = takewhile(lambda name: name[8:] >= oldest, archive_backlog.inherited_segments(history, segments.size(instance)))
     return sorted(ready.intersection(recent))
 
 

@@ -134,7 +134,7 @@ def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup], source:
     with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
 
         def history_of(timeline: int) -> TimelineHistory | None:
-            local = timeline_history.of(instance, timeline)
+            local = timeline_history.local_if_readable(instance, timeline)
             return local if timeline == 1 or (local and local.switches) or not fetcher.command else fetcher.history(timeline)
 
         line = served.line_at(goal._replace(present=present), _own(instance, backups), history_of)

@@ -71,7 +71,7 @@ def run(
     """
     instance = server.configured(conf)
     before = server.positions(SILENT_AFTER)
-    own = timeline_history.of(instance, before.timeline or 0)
+    own = timeline_history.local_if_readable(instance, before.timeline or 0)
     if own is None or before.lsn is None:
         raise ServerError("the position of the server is not known")
     instance.progress("asking the backup repository for WAL")

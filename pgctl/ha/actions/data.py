@@ -27,7 +27,7 @@ def copy_slots(view: ReadView) -> Plan:
 
 
 def clone(view: ReadView) -> Plan:
-    origin = upstreams.source(view)
+    origin = upstreams.clone_source(view)
     job = Clone(source=origin, conf=upstreams.standby_conf(view))
     return lead_actions.start(view, job, f"from {origin.name}" if origin else "")
 
@@ -54,7 +54,7 @@ def rebuild_job(view: ReadView) -> Rebuild:
         conf = replace(conf, create_replica_methods=("basebackup",))
     is_from_backup = request is not None and bool(view.server.restored_to)  # the same restore would bring it back
     job = Rebuild(
-        source=upstreams.source(view),
+        source=upstreams.clone_source(view),
         conf=conf,
         why=why,
         own_wal=divergence.holds_own_wal(view) and not is_from_backup,

@@ -66,7 +66,7 @@ def stay_primary_and_wait(view: View) -> Plan:
 
 def restart_primary(view: View) -> Plan:
     """The primary has crashed meanwhile: starts it again. One that has lost WAL by the last reading waits as a standby."""
-    plan = lead_actions.start_in_recovery(view) if own_data.stale(view) else lead_actions.start_primary(view)
+    plan = lead_actions.start_in_recovery(view) if own_data.lost_own_wal(view) else lead_actions.start_primary(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 

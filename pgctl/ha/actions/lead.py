@@ -105,7 +105,7 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     """Acquires the leader lock and promotes the server. Creates the slots for the future standbys before they connect. No
     member of a standby cluster is promoted.
     """
-    if remote_primary.section(view) is not None:
+    if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.take_over_standby_cluster(view)
     change = slot_changes.plan(view, leading=True)
     ahead = SlotPlan(create=change.create, notes=logical_slots.warning(view))
@@ -133,7 +133,7 @@ def reclaim(view: ReadView) -> Plan:
     """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
     if failsafe.renewal_expected(view):
         return replace(wait_soon(view), reason="once the DCS has renewed the lease")
-    harmless = view.server.phase is Phase.STANDBY and remote_primary.section(view) is not None
+    harmless = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
     writable = view.server.phase is Phase.PRIMARY
     claim = ReclaimLease(view.cluster.revision("leader"), arm=not harmless, writable=writable)
     return Plan((claim,), view.memory._replace(fence_armed=None), wake_in=0.0)
@@ -185,7 +185,7 @@ def stop_now(view: View) -> Plan:
 
 
 def start_standby(view: View) -> Plan:
-    if remote_primary.section(view) is not None:
+    if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.start(view)
     upstream = upstreams.standby_conf(view)
     plan = start(view, StartStandby(conf=upstream))

@@ -83,7 +83,7 @@ def arm_fence(view: View) -> Effects:
 def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one, or `again`."""
     if was_read(view):  # not in a job's configuration, as a job may replace the data
-        wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view), kept_names=emptied_dcs.to_keep(view))
+        wanted = replace(wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.to_keep(view))
     written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
@@ -134,7 +134,7 @@ def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
     written = () if status == view.cluster.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
     recorded, memory = event_history.update(view, memory)
-    return (*written, *publish(view), *callbacks.first(view, role), *recorded, *replaced_data(view)), memory
+    return (*written, *publish(view), *callbacks.on_agent_start(view, role), *recorded, *replaced_data(view)), memory
 
 
 def replaced_data(view: View) -> Effects:
@@ -199,7 +199,7 @@ def history(view: ReadView) -> Effects:
 
 def repair_records(view: ReadView) -> Effects:
     """Writes the cluster's identifier and its settings into the DCS if they are missing."""
-    identifier, document = view.server.system_identifier, remote_primary.document(view)
+    identifier, document = view.server.system_identifier, remote_primary.initial_config(view)
     found: list[Request[Answer]] = []
     if view.cluster.known_identifier is None and identifier:
         found.append(WriteInitialize(identifier, view.cluster.revision("initialize")))
@@ -210,7 +210,7 @@ def repair_records(view: ReadView) -> Effects:
 
 def restore_settings(view: ReadView) -> Plan:
     """Writes the newer copy of the settings into the DCS, before the server starts with those of the DCS."""
-    document = kept_settings.newer(view) or {}
+    document = kept_settings.newer_settings(view) or {}
     return Plan((WriteConfig(document, view.cluster.revision("config")),), view.memory, wake_in=0.0)
 
 
@@ -259,7 +259,7 @@ def following(view: ReadView) -> Plan:
         effects += replaced_data(view)
     effects += publish(view)
     if view.server.phase is Phase.STANDBY:
-        effects += callbacks.first(view, callbacks.REPLICA)
+        effects += callbacks.on_agent_start(view, callbacks.REPLICA)
     return Plan(tuple(effects), memory)
 
 

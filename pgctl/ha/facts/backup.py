@@ -20,7 +20,7 @@ def to_be_recovered(view: View) -> bool:
     In a standby cluster a restored backup is just a standby's data. A stopped leader does not count as a leader, although
     its key may last for a ttl.
     """
-    needs_recovery = bool(view.server.to_recover) and remote_primary.section(view) is None
+    needs_recovery = bool(view.server.to_recover) and remote_primary.standby_cluster(view) is None
     other_leader = view.cluster.leader_member if was_read(view) and view.another_leads else None
     other_leader_runs = other_leader is not None and other_leader.state == State.RUNNING
     return needs_recovery and not other_leader_runs

@@ -357,7 +357,7 @@ def unverified_standby(view: ReadView) -> bool:
     """This holds only while the leader lock names this member and is not on this agent's lease."""
     starts_as_standby = view.server.phase is Phase.STARTING and view.server.standby_signal
     is_ordinary_standby = (standby(view) or starts_as_standby) and not view.server.to_recover
-    return is_ordinary_standby and lease_unconfirmed(view) and own_data.unverified(view)
+    return is_ordinary_standby and lease_unconfirmed(view) and own_data.may_have_lost_wal(view)
 
 
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)
@@ -376,7 +376,7 @@ def leader_was_reset(view: View) -> bool:
     show_control,
 )
 def recovery_decides(view: View) -> bool:
-    return divergence.unproven(view)
+    return divergence.is_unproven(view)
 
 
 @fact("pg_rewind can be used", "pg_rewind cannot be used", _why_no_rewind)

@@ -70,9 +70,9 @@ def _only_a_source(view: ReadView, peer: PeerStatus) -> bool:
 
 def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that member may have WAL that this one must not give up."""
-    if peer.outdated and view.leads and own_data.unverified(view):
+    if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
-    if own_data.stale(view):
+    if own_data.lost_own_wal(view):
         return _has_newer_data(view, peer)
     if view.cluster.synchronous:
         return _no_current_member_answers(view) and _unheard_synchronous(view, peer)
@@ -82,7 +82,7 @@ def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
 def _no_current_member_answers(view: ReadView) -> bool:
     """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
     known = max(view.cluster.status.optime, 1)
-    return own_data.unverified(view) and all(peer.lacks(known) for peer in view.peers or ())
+    return own_data.may_have_lost_wal(view) and all(peer.lacks(known) for peer in view.peers or ())
 
 
 def _unheard_synchronous(view: ReadView, peer: PeerStatus) -> bool:
@@ -103,7 +103,7 @@ def _time_left(view: ReadView, peer: PeerStatus) -> float:
     here is stale.
     """
     limit = view.settings.primary_start_timeout
-    if peer.wal_end is None and not (view.cluster.synchronous or own_data.stale(view)):
+    if peer.wal_end is None and not (view.cluster.synchronous or own_data.lost_own_wal(view)):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.recall(Vacancy).awaiting_since)
 

@@ -62,7 +62,7 @@ def _matters(view: ReadView, member: Member) -> bool:
         return True
     if not view.cluster.synchronous:
         return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
-    in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
+    in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
     possible = not member.tags.nofailover and (view.cluster.leader is not None or named or in_doubt)
     return view.cluster.sync.lists(member.name) or possible
 
@@ -75,7 +75,7 @@ def _may_be_source(view: ReadView, member: Member) -> bool:
     if view.cluster.upgrade.apart(member.name):
         return False
     requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
-    return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.section(view) is None
+    return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.standby_cluster(view) is None
 
 
 def unaware_members(view: View) -> tuple[str, ...]:
@@ -101,7 +101,7 @@ def _automatic(view: ReadView) -> Election:
     return Election(
         view.cluster,
         leader=own_data.status(view) if view.leads else None,
-        planned=switchover and fresh and remote_primary.section(view) is None,
+        planned=switchover and fresh and remote_primary.standby_cluster(view) is None,
         failsafe_void=failsafe.topology_void(view),
         former_leader=former if former != view.me and view.cluster.leader is None else None,
         seen_leader=former,
@@ -142,7 +142,7 @@ def withdrawn(view: View) -> str | None:
         return f"does not serve: {failure}"
     if crash_recovery.lets_others_lead(view):
         return "released the leader lock a moment ago, as its server did not come up"
-    return foreign_timeline.why(view)
+    return foreign_timeline.evidence(view)
 
 
 def own_blocker(view: ReadView) -> Blocker | None:
@@ -165,7 +165,7 @@ def own_blocker_on_request(view: ReadView) -> Blocker | None:
         return found
     if not standing(view).elected:
         return Blocker(Reason.NOT_SYNCHRONOUS, "lacks the votes that confirm that it has every commit")
-    if view.cluster.synchronous or request.restored_to or remote_primary.section(view) is not None:
+    if view.cluster.synchronous or request.restored_to or remote_primary.standby_cluster(view) is not None:
         return None  # what others have beyond was never acknowledged, is given up, or is on the remote primary
     further = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
     ahead = ", ".join(peer.name for peer in further if election.worth_waiting_for(election_for(view), peer))
@@ -187,7 +187,7 @@ def backoff(view: ReadView) -> float:
     patience = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
     requested = failover_requests.due(view)
-    if patience <= 0 or since is None or not streams or requested or remote_primary.section(view) is not None:
+    if patience <= 0 or since is None or not streams or requested or remote_primary.standby_cluster(view) is not None:
         return 0.0
     waited = view.now - since
     arrives = grew is not None and grew > since and view.now - grew < BACKOFF_WITHOUT_WAL
@@ -200,6 +200,6 @@ def backoff(view: ReadView) -> float:
 def rivals(view: ReadView) -> tuple[str, ...]:
     """Members that go before this one, while they have time left."""
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
-    if own_data.stale(view):
+    if own_data.lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)
     return () if view.cluster.synchronous and vacancy.duration(view) > grace else standing(view).rivals

@@ -70,7 +70,7 @@ def observe(view: View) -> Downtime:
         last = last._replace(gave_up_at=None)
     if not (view.lease.held or view.leads) or view.settings.pause:
         return Downtime(gave_up_at=last.gave_up_at)
-    unpromoted = phase is Phase.STANDBY and remote_primary.section(view) is None
+    unpromoted = phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None
     if phase not in NOT_UP and not unpromoted:
         up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
         return last._replace(primary_up=up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)

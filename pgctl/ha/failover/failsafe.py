@@ -121,7 +121,7 @@ def usable(view: View) -> bool:
     """Whether the mode is on, and `/failsafe` names this leader. A standby cluster's leader accepts no writes and needs no
     promise.
     """
-    if remote_primary.section(view) is not None:
+    if remote_primary.standby_cluster(view) is not None:
         return False
     return view.settings.failsafe_mode and view.recall(Topology).stored is not None and view.me in _asked(view)
 

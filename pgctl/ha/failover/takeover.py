@@ -55,7 +55,7 @@ def explain(view: ReadView, request: FailoverRequest | None = None) -> str:
 
 def _election(view: ReadView, request: FailoverRequest | None = None) -> Election:
     """Stale data gives way even to a member that must first wait for its promise to this one to end."""
-    return candidates.election_for(view, request)._replace(promises_over=own_data.stale(view))
+    return candidates.election_for(view, request)._replace(promises_over=own_data.lost_own_wal(view))
 
 
 # --- on a request -----------------------------------------------------------------------------------------------------
@@ -162,7 +162,7 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
     if end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
     ends = _eligible_but_for_sync(view)
-    if own_data.stale(view):
+    if own_data.lost_own_wal(view):
         return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > end})
     if view.leads and _unpromoted(view):
         return tuple(name for name, theirs in ends.items() if theirs.timeline == end.timeline and theirs.lsn >= end.lsn)

@@ -53,7 +53,7 @@ def diverged(view: View) -> bool | None:
     return not timelines.can_follow(history, line, reached)
 
 
-def unproven(view: View) -> bool:
+def is_unproven(view: View) -> bool:
     """Whether a crashed primary counts as diverged, and may yet have nothing that the leader's history lacks."""
     history, control = view.upstream_history, view.server.control
     if view.server.phase is not Phase.DOWN or history is None or control is None or control.state == "shut down":

@@ -32,12 +32,12 @@ def observe(view: View) -> Foreign:
     if not was_read(view) or view.server.timeline is None:
         return view.recall(Foreign)
     standby = view.server.phase is Phase.STANDBY and not _remote_opens_timelines(view)
-    return Foreign(view.server.timeline if standby and not view.follows and _never_opened(view) else None)
+    return Foreign(view.server.timeline if standby and not view.follows and _no_leader_opened_timeline(view) else None)
 
 
-def keep_out(view: View) -> View:
+def ineligible_if_foreign(view: View) -> View:
     """The view of a member whose data is not the cluster's: with tags that make it ineligible."""
-    problem = why(view)
+    problem = evidence(view)
     if problem is None:
         return view
     hint = "if the cluster is to continue with it all the same, promote the server by hand (pg_ctl promote)"
@@ -45,7 +45,7 @@ def keep_out(view: View) -> View:
     return replace(view, host=view.host.holding(problem), memory=said)
 
 
-def why(view: View) -> str | None:
+def evidence(view: View) -> str | None:
     """What is wrong with its timelines, as the end of a sentence; None if nothing is known to be."""
     server = view.server
     if not was_read(view) or view.cluster.leader is not None:
@@ -58,7 +58,7 @@ def why(view: View) -> str | None:
     streamed = any(each.replication_state == "streaming" for each in own)
     if streamed or server.phase is not Phase.STANDBY or _remote_opens_timelines(view):
         return None
-    if _never_opened(view):
+    if _no_leader_opened_timeline(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
     known = upstreams.known_timelines(view)
     if known is None or server.history is None or timelines.agree(server.history, known.line):
@@ -73,20 +73,20 @@ def _remote_opens_timelines(view: View) -> bool:
     """Then the DCS does not bound them. That ends with the first promotion, and not with the setting that asks for it."""
     last = view.recall(Vacancy)
     roles = (member.role for member in last.known_members if member.name == last.former_leader)
-    return remote_primary.section(view) is not None or Role.STANDBY_LEADER in roles
+    return remote_primary.standby_cluster(view) is not None or Role.STANDBY_LEADER in roles
 
 
-def _never_opened(view: ReadView) -> bool:
+def _no_leader_opened_timeline(view: ReadView) -> bool:
     """Whether no leader can have opened the timeline here."""
     timeline, known = view.server.timeline or 0, upstreams.known_timelines(view)
-    newest = known.newest if known else upstreams.newest_by_claim(view)
-    if newest is None or under_own_claim(view, timeline):
+    newest = known.newest if known else upstreams.newest_timeline_by_claim(view)
+    if newest is None or is_from_own_promotion(view, timeline):
         return False
     skipped = view.recall(Foreign).timeline == timeline and view.cluster.history.timeline < timeline < newest
     return timeline > newest or skipped
 
 
-def under_own_claim(view: ReadView, timeline: int | None) -> bool:
+def is_from_own_promotion(view: ReadView, timeline: int | None) -> bool:
     """Whether the timeline here is from this member's promotion, which `/history` does not show yet.
 
     A claim is only the lowest number that a promotion may get: PostgreSQL skips those that the archive has.

@@ -15,11 +15,11 @@ from pgctl.model.members.member import SettingsCopy
 from pgctl.model.settings import config_owners
 from pgctl.model.settings.config_owners import Change
 
-CLOCKS_DIFFER = 60.0
+MAX_CLOCK_SKEW = 60.0
 """Seconds by which the clocks of two hosts may be apart."""
 
 
-def of_leader(view: ReadView) -> SettingsCopy | None:
+def copy_to_publish(view: ReadView) -> SettingsCopy | None:
     """What the leader reports of its copy, while that is the same as `/config`."""
     cluster, server = view.cluster, view.server
     if not view.leads or server.kept_settings_at is None:
@@ -28,7 +28,7 @@ def of_leader(view: ReadView) -> SettingsCopy | None:
     return SettingsCopy(cluster.revision("config"), server.kept_settings_at) if same else None
 
 
-def newer(view: ReadView) -> Mapping[str, object] | None:
+def newer_settings(view: ReadView) -> Mapping[str, object] | None:
     """The copy here, if the DCS has older settings from the leader's copy."""
     cluster, server = view.cluster, view.server
     leader = cluster.leader_member
@@ -37,7 +37,7 @@ def newer(view: ReadView) -> Mapping[str, object] | None:
     if server.kept_settings is None or server.kept_settings_at is None:
         return None
     revision, written = leader.settings_copy
-    if revision != cluster.revision("config") or server.kept_settings_at <= written + CLOCKS_DIFFER:
+    if revision != cluster.revision("config") or server.kept_settings_at <= written + MAX_CLOCK_SKEW:
         return None
     wanted = config_owners.permitted(cluster.config, server.kept_settings, Change.RECONCILIATION)
     return None if wanted == cluster.config else wanted

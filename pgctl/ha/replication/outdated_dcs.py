@@ -39,10 +39,10 @@ def observe(view: View) -> Outdated:
     return Outdated(view.began(view.recall(Outdated).led_since) if view.lost_promotion and view.another_leads else None)
 
 
-def to_keep(view: ReadView) -> History | None:
+def promotion_to_record(view: ReadView) -> History | None:
     """What to keep beside the data; None leaves that as it is. In a standby cluster no member was promoted."""
     history = view.cluster.history
-    if remote_primary.section(view) is not None:
+    if remote_primary.standby_cluster(view) is not None:
         return History() if view.server.last_promotion.known else None
     own = view.server.history if view.server.phase is Phase.PRIMARY else None
     if own is not None and history.timeline < own.timeline and view.cluster.timeline_claim == (own.timeline, view.me):
@@ -52,12 +52,16 @@ def to_keep(view: ReadView) -> History | None:
     return History(history.lines[-1:], True) if named and reliable else None
 
 
-def corrected(view: View) -> View:
+def with_lost_promotion(view: View) -> View:
     """The view with the latest promotion that the DCS has lost, if there is one."""
     if not was_read(view):
         return view
     cluster, server = view.cluster, view.server
-    if not cluster.status.optime or cluster.upgrade.step == Step.UPGRADED or remote_primary.section(view) is not None:
+    if (
+        not cluster.status.optime
+        or cluster.upgrade.step == Step.UPGRADED
+        or remote_primary.standby_cluster(view) is not None
+    ):
         return view
     told = [
         (server.system_identifier, server.last_promotion),
@@ -83,7 +87,7 @@ def describe(view: View) -> str | None:
     return f"the DCS has lost {lost}, as after a restore from a snapshot"
 
 
-def lock_outdated(view: View) -> bool:
+def holds_outdated_lock(view: View) -> bool:
     """Whether the leader key names this member only because the DCS has lost the promotion of another."""
     won = view.lease.held and view.server.phase is Phase.STANDBY
     return view.lost_promotion not in ("", view.me) and view.leads and not won and view.server.phase is not Phase.PRIMARY

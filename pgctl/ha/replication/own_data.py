@@ -28,7 +28,7 @@ def _assess(view: ReadView) -> Assessment:
     found = data_assessment.judge(view.cluster, status(view))
     if found.state is DataState.FOREIGN:
         return found
-    if foreign := foreign_timeline.why(view):
+    if foreign := foreign_timeline.evidence(view):
         return found._replace(state=DataState.DIVERGED, evidence=foreign)
     if divergence.diverged(view):
         return found._replace(state=DataState.DIVERGED, evidence="has WAL that its upstream's history lacks")
@@ -37,11 +37,11 @@ def _assess(view: ReadView) -> Assessment:
     if view.server.to_recover:
         return found._replace(state=DataState.RESTORED, evidence=f"has a backup to recover to {view.server.to_recover}")
     end = wal_end(view)
-    if end is not None and _promoted_last(view) and end < (written := _written(view, end)):
+    if end is not None and _was_promoted_last(view) and end < (written := _known_end_of_primary_wal(view, end)):
         ends = f"its WAL ends at {lsns.show(end.lsn)} on timeline {end.timeline}"
         before = f"and went to {lsns.show(written.lsn)} on timeline {written.timeline} before"
         return found._replace(state=DataState.STALE, evidence=f"has stale data: {ends}, {before}")
-    if unverified(view):
+    if may_have_lost_wal(view):
         return found._replace(state=DataState.UNKNOWN, evidence="was the last primary, and may have lost WAL since")
     return found
 
@@ -73,13 +73,13 @@ def status(view: View) -> PeerStatus:
     )
 
 
-def stale(view: View) -> bool:
+def lost_own_wal(view: View) -> bool:
     """Whether this member was promoted last, and lacks WAL that it had then."""
     known = as_last_read(view)
-    return known is not None and assessment(view).state is DataState.STALE and _promoted_last(known)
+    return known is not None and assessment(view).state is DataState.STALE and _was_promoted_last(known)
 
 
-def unverified(view: ReadView) -> bool:
+def may_have_lost_wal(view: ReadView) -> bool:
     """Whether this member was promoted last, and its agent has not seen the server at work yet.
 
     The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
@@ -87,7 +87,7 @@ def unverified(view: ReadView) -> bool:
     """
     progress = view.recall(Progress)
     at_work = progress.seen_primary or progress.streamed_at is not None
-    return not at_work and _promoted_last(view) and remote_primary.section(view) is None
+    return not at_work and _was_promoted_last(view) and remote_primary.standby_cluster(view) is None
 
 
 def needs_new_timeline(view: ReadView) -> bool:
@@ -99,16 +99,16 @@ def needs_new_timeline(view: ReadView) -> bool:
     heard = {view.me, *(peer.name for peer in view.peers or () if peer.position and not peer.outdated)}
     unheard = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.cluster.members)
     crashed = view.server.control is not None and not view.server.control.cleanly_stopped
-    return stale(view) or (unverified(view) and crashed and unheard)
+    return lost_own_wal(view) or (may_have_lost_wal(view) and crashed and unheard)
 
 
-def overtaken(view: ReadView) -> bool:
+def peer_may_have_lost_wal(view: ReadView) -> bool:
     """Whether the stopped server here lacks WAL of the last primary, and another member may have more of it.
 
     The last record may be written in part: a member with no more WAL than this one is no better.
     """
     end = wal_end(view)
-    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= _written(view, end).lsn:
+    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= _known_end_of_primary_wal(view, end).lsn:
         return False
     return view.peers is None or any(peer.reachable and peer.position > end.lsn for peer in view.peers)
 
@@ -121,7 +121,7 @@ def wal_end(view: View) -> WalEnd | None:
     return None if server.phase is not Phase.DOWN or server.wal_end == UNKNOWN_END else server.wal_end
 
 
-def _promoted_last(view: ReadView) -> bool:
+def _was_promoted_last(view: ReadView) -> bool:
     cluster = view.cluster
     lines = cluster.history.lines
     first = view.me if divergence.was_primary(view.server.control) else None  # before any promotion only one was a primary
@@ -135,16 +135,16 @@ def _unrecorded_timeline(view: ReadView) -> int:
     A new primary accepts writes before its agent writes `/history` and `/status`.
     """
     claim, end = view.cluster.timeline_claim, wal_end(view)
-    if end is not None and foreign_timeline.under_own_claim(view, end.timeline):
+    if end is not None and foreign_timeline.is_from_own_promotion(view, end.timeline):
         return end.timeline
     # The data here may be from before the promotion.
     unrecorded = claim.member == view.me and claim.timeline > view.cluster.history.timeline
     return claim.timeline if unrecorded and any(each.timeline == claim.timeline for each in view.cluster.members) else 0
 
 
-def _written(view: ReadView, own: WalEnd) -> WalEnd:
+def _known_end_of_primary_wal(view: ReadView, own: WalEnd) -> WalEnd:
     """How far the last primary's WAL is known to have gone: by the DCS, and by what standbys have of its timeline."""
-    peers = (view.peers or ()) if unverified(view) else ()
+    peers = (view.peers or ()) if may_have_lost_wal(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
     unrecorded = _unrecorded_timeline(view)
     stored = Lsn(0) if unrecorded else view.cluster.status.optime  # until then it is the former leader's

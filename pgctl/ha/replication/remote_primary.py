@@ -14,11 +14,11 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import StandbyCluster
 
 NAME = "the remote primary"
-_PORT = 5432
-_METHODS = ("basebackup",)
+_DEFAULT_PORT = 5432
+_DEFAULT_CLONE_METHODS = ("basebackup",)
 
 
-def section(view: View) -> StandbyCluster | None:
+def standby_cluster(view: View) -> StandbyCluster | None:
     """`standby_cluster`, if it is in effect."""
     found = view.settings.standby_cluster
     if found is None or not was_read(view) or view.cluster.config is not None:
@@ -29,14 +29,14 @@ def section(view: View) -> StandbyCluster | None:
 
 def upstream(view: View, *, slot: bool = False) -> Upstream | None:
     """The remote as a server to connect to, with its slot for the standby leader; None without an address."""
-    found = section(view)
+    found = standby_cluster(view)
     if found is None or not (found.host or found.port):
         return None
     name = found.primary_slot_name if slot else None
     return Upstream(
         NAME,
         found.host or "localhost",
-        found.port or _PORT,
+        found.port or _DEFAULT_PORT,
         name,
         view.host.database,
         remote=True,
@@ -46,7 +46,7 @@ def upstream(view: View, *, slot: bool = False) -> Upstream | None:
 
 def with_archive_settings(view: View, conf: ServerConfig) -> ServerConfig:
     """A standby's configuration with what the section says for every member, and the delay for the standby leader."""
-    found = section(view)
+    found = standby_cluster(view)
     if found is None:
         return conf
     leads = conf.upstream is None or conf.upstream.remote
@@ -56,18 +56,18 @@ def with_archive_settings(view: View, conf: ServerConfig) -> ServerConfig:
         restore_command=found.restore_command,
         archive_cleanup_command=found.archive_cleanup_command,
         recovery_min_apply_delay=found.recovery_min_apply_delay if leads else None,
-        create_replica_methods=found.create_replica_methods or _METHODS,
+        create_replica_methods=found.create_replica_methods or _DEFAULT_CLONE_METHODS,
     )
 
 
-def document(view: View) -> dict[str, object] | None:
+def initial_config(view: View) -> dict[str, object] | None:
     """What to write into a missing `/config`: the copy beside the data, or else bootstrap.dcs, with the `standby_cluster`
     that is in effect.
     """
     last = view.host.bootstrap if view.server.kept_settings is None else view.server.kept_settings
     if last is None:
         return None
-    found = section(view)
+    found = standby_cluster(view)
     rest = {key: value for key, value in last.items() if key != "standby_cluster"}
     if found is None:
         return rest

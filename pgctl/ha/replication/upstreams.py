@@ -47,7 +47,7 @@ def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | 
     return Upstream(member.name, address[0], address[1], name, view.host.database)
 
 
-def target(view: ReadView) -> Member | None:
+def member_to_follow(view: ReadView) -> Member | None:
     """The member to follow: the one named by `replicatefrom` while it runs and is not drained, else the leader."""
     cluster = view.cluster
     if view.host.tags.nostream:
@@ -60,7 +60,7 @@ def target(view: ReadView) -> Member | None:
     return leader if leader is not None and leader.name != view.me else None
 
 
-def source(view: ReadView) -> Upstream | None:
+def clone_source(view: ReadView) -> Upstream | None:
     """The server to clone from: a member tagged `clonefrom` that follows the leader, by most WAL, or else the leader.
 
     Those in this member's site go first, even the leader. After a clone that has not helped it is the leader.
@@ -75,7 +75,9 @@ def source(view: ReadView) -> Upstream | None:
     tagged = [
         member
         for member in cluster.members
-        if member.tags.clonefrom and member.name not in (view.me, leader.name) and _follows(cluster, member, leader)
+        if member.tags.clonefrom
+        and member.name not in (view.me, leader.name)
+        and _streams_on_leaders_timeline(cluster, member, leader)
     ]
     tagged.sort(key=lambda member: (-(member.xlog_location or 0), member.name))
     members = [leader] if from_leader else [*tagged, leader]
@@ -84,7 +86,7 @@ def source(view: ReadView) -> Upstream | None:
     return next(filter(None, (upstream_of(view, member, slot=False) for member in members)), None)
 
 
-def _follows(cluster: Cluster, member: Member, leader: Member) -> bool:
+def _streams_on_leaders_timeline(cluster: Cluster, member: Member, leader: Member) -> bool:
     """Whether that member streams on the leader's timeline, as does every standby through which it cascades."""
     for _ in cluster.members:  # the tags may form a circle
         if not membership.is_streaming(member) or member.timeline != leader.timeline:
@@ -98,7 +100,7 @@ def _follows(cluster: Cluster, member: Member, leader: Member) -> bool:
 
 def rewind_source(view: ReadView) -> Upstream | None:
     """The primary to rewind with; in a standby cluster the remote one."""
-    return remote_primary.upstream(view) if remote_primary.section(view) is not None else leader_upstream(view)
+    return remote_primary.upstream(view) if remote_primary.standby_cluster(view) is not None else leader_upstream(view)
 
 
 def leader_upstream(view: ReadView) -> Upstream | None:
@@ -115,9 +117,9 @@ def standby_conf(view: View) -> ServerConfig:
 
 def conf_for_clone(view: View) -> ServerConfig:
     """Returns the configuration of a standby whose data is yet to be cloned."""
-    upstream = None if view.host.tags.nostream else _upstream(view)
+    upstream = None if view.host.tags.nostream else _choose_upstream(view)
     known = known_timelines(view)
-    conf = _conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
+    conf = _base_conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
     conf = replace(conf, timelines=known, archive_line=known.line.timeline if known and view.host.tags.nostream else 0)
     leader = leader_upstream(view) if was_read(view) else None  # no slot is copied from one that may be deposed
     return _with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader)
@@ -133,20 +135,22 @@ def known_timelines(view: View) -> KnownTimelines | None:
     last = view.last_read
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
-    seen = _newest_in_use(view, last)
+    seen = _newest_timeline_in_use(view, last)
     if not last.history.known and (seen or last.journal.reported.timeline) != 1:
         return None
     line = last.history.line if last.history.known else TimelineHistory(1)
     return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, seen))
 
 
-def newest_by_claim(view: ReadView) -> int | None:
+def newest_timeline_by_claim(view: ReadView) -> int | None:
     """The highest timeline that a leader may have opened, if a claim bounds it. That needs no `/history`."""
     cluster, claimed = view.cluster, view.cluster.timeline_claim.timeline
-    return max(claimed, _newest_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
+    return (
+        max(claimed, _newest_timeline_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
+    )
 
 
-def _newest_in_use(view: View, last: Cluster) -> int:
+def _newest_timeline_in_use(view: View, last: Cluster) -> int:
     """The highest timeline in the key of a leader, or of a standby that streams; 0 if there is none."""
     led = view.recall(Vacancy).known_members
     primaries = (each for each in (*last.members, *led) if each.role in (Role.PRIMARY, Role.PROMOTED))
@@ -155,12 +159,12 @@ def _newest_in_use(view: View, last: Cluster) -> int:
     return max((each.timeline or 0 for each in (*primaries, *streaming)), default=0)
 
 
-def _upstream(view: View) -> Upstream | None:
+def _choose_upstream(view: View) -> Upstream | None:
     """In a standby cluster its leader follows the remote; so does, without its slot, a member that knows no other
     upstream. An old reading of the DCS names none: its leader may be deposed.
     """
-    leader, member = (view.cluster.leader_name, target(view)) if was_read(view) else (None, None)
-    if leader == view.me and remote_primary.section(view) is not None:
+    leader, member = (view.cluster.leader_name, member_to_follow(view)) if was_read(view) else (None, None)
+    if leader == view.me and remote_primary.standby_cluster(view) is not None:
         return remote_primary.upstream(view, slot=True)
     found = upstream_of(view, member) if member is not None else None
     found = found or observe(view).upstream
@@ -169,7 +173,7 @@ def _upstream(view: View) -> Upstream | None:
 
 def primary_conf(view: View) -> ServerConfig:
     """The desired configuration of a server that accepts writes."""
-    conf = _conf(view, standby=False, sync_names=next_step.names_at_start(view))
+    conf = _base_conf(view, standby=False, sync_names=next_step.names_at_start(view))
     return _with_slot_settings(view, conf, None)
 
 
@@ -178,13 +182,13 @@ def _with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None)
     return conf if known is None else logical_slots.with_slot_settings(known, conf, leader)
 
 
-def _conf(view: View, *, standby: bool, sync_names: str | None, upstream: Upstream | None = None) -> ServerConfig:
+def _base_conf(view: View, *, standby: bool, sync_names: str | None, upstream: Upstream | None = None) -> ServerConfig:
     last = as_last_read(view)
     return ServerConfig(
         standby=standby,
         upstream=upstream,
         sync_names=sync_names,
-        member_slots=wanted_slots.of_members(last) if last else (),
+        member_slots=wanted_slots.member_slot_names(last) if last else (),
         postgresql=view.settings.postgresql,
         settings=last.cluster.config if last else None,
     )

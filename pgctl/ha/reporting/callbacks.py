@@ -31,7 +31,7 @@ class Notified(NamedTuple):
     """on_role_change is to follow, even if the role stays."""
 
 
-def first(view: View, role: str) -> Callbacks:
+def on_agent_start(view: View, role: str) -> Callbacks:
     """on_start, when a new agent has found the server running. The agent does not wait for it."""
     return () if view.recall(Notified).role else (RunCallback("on_start", role),)
 
@@ -41,14 +41,14 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     last = memory.of(Notified)
     if begun := next((effect for effect in effects if isinstance(effect, RunCallback)), None):  # of `first`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory.put(Notified(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
+        return (), memory.put(Notified(begun.role, _server_run(view), change_due=begun.role == STANDBY_LEADER))
     gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, gives_up=gives_up)
     if not last.role and (view.cluster is not None or role != REPLICA):
         return (), memory  # see `first`, which needs the DCS
     if role:
-        now = Notified(role, _run(view))
-        return ((), memory) if now == last else ((RunCallback(_action(view, last, role), role),), memory.put(now))
+        now = Notified(role, _server_run(view))
+        return ((), memory) if now == last else ((RunCallback(_callback_name(view, last, role), role),), memory.put(now))
     gone = not view.server.running or (gives_up and server_facts.nearly_stopped(view))
     if not gone or last.server_run is None:
         return (), memory
@@ -76,16 +76,16 @@ def _role(view: View, *, gives_up: bool) -> str:
         return ""
     if gives_up or not leads:
         return REPLICA
-    return STANDBY_LEADER if remote_primary.section(view) is not None else ""
+    return STANDBY_LEADER if remote_primary.standby_cluster(view) is not None else ""
 
 
-def _action(view: View, last: Notified, role: str) -> str:
+def _callback_name(view: View, last: Notified, role: str) -> str:
     """A new role is a change of role, whatever caused it."""
     if role != last.role or last.change_due:
         return "on_role_change" if last.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 
 
-def _run(view: View) -> tuple[int, float]:
+def _server_run(view: View) -> tuple[int, float]:
     postmaster = view.server.postmaster
     return (postmaster.pid, postmaster.started) if postmaster is not None else (0, 0.0)

@@ -3,7 +3,7 @@
 Invariant. The downtime in an event is exact, or a range that contains it. It is exact only if the agent itself stopped a
 primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
 connection that still streams is no sign of a commit, as it outlives a lost host by many seconds. A commit from before
-this agent watched may have ended a stall, so it counts as UNNOTICED earlier.
+this agent watched may have ended a stall, so it counts as MAX_UNNOTICED_STALL earlier.
 """
 
 from dataclasses import replace
@@ -19,11 +19,11 @@ from pgctl.model.stored import sync
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
 
-UNNOTICED = 15.0
+MAX_UNNOTICED_STALL = 15.0
 """Seconds for which a primary may seem well and commit nothing. One that is quiet for longer counts as idle."""
-WIDEST = 600.0
+MAX_UNCERTAINTY = 600.0
 """Seconds between the bounds, beyond which the upper one says nothing: the cluster was idle."""
-QUIET = 1.0
+QUIET_AFTER = 1.0
 """Seconds without a commit, after which the primary may have stalled."""
 _BETWEEN_PROBES = 0.5
 
@@ -54,15 +54,15 @@ def observe_commits(view: View) -> Commits:
     if replayed is None:
         return Commits()
     last = replayed.timestamp()
-    quiet = view.wall - last > QUIET
+    quiet = view.wall - last > QUIET_AFTER
     if known.last is None and quiet:
-        return Commits(last, quiet, last - UNNOTICED)
+        return Commits(last, quiet, last - MAX_UNNOTICED_STALL)
     return Commits(last, quiet, known.acknowledged if last == known.last else known.last if known.quiet else last)
 
 
 def observe(view: View) -> Outage:
     """An outage ends only after the job that ends it, as that one's event needs it."""
-    found, server = _so_far(view), view.server
+    found, server = _outage_so_far(view), view.server
     if view.busy and found.refused_since is not None:
         return found
     # An observer sees the last cycle's memory, by which a busy server would seem to have flushed no WAL since.
@@ -76,13 +76,13 @@ def observe(view: View) -> Outage:
     return Outage(found.accepted_at) if unknown else found
 
 
-def until(view: View, end: Instant) -> Refused | None:
+def ended_at(view: View, end: Instant) -> Refused | None:
     """The downtime that a job has ended at `end`; None if there was none."""
-    accepted_at, refused_since, *_ = _so_far(view)
+    accepted_at, refused_since, *_ = _outage_so_far(view)
     if refused_since is None:
         return None
     least = round(max(0.0, end - refused_since), 3)
-    if accepted_at is None or refused_since - accepted_at > WIDEST:
+    if accepted_at is None or refused_since - accepted_at > MAX_UNCERTAINTY:
         return Refused(least, None)
     return Refused(least, max(least, round(end - accepted_at, 3)))
 
@@ -106,7 +106,7 @@ def lacks_standbys(view: View) -> bool:
     return needs_standbys(view) and confirming < sync.standbys_needed(view.server.sync_names)
 
 
-def extended(refused: Refused, waited: Refused) -> Refused:
+def plus_standby_wait(refused: Refused, waited: Refused) -> Refused:
     """Adds the wait for the standbys to a downtime. An exact one stays a single figure if two close probes saw its end."""
     least = refused.least + waited.least
     if refused.most is None or waited.most is None:
@@ -118,7 +118,7 @@ def extended(refused: Refused, waited: Refused) -> Refused:
     return Refused(round(least, 3), round(most, 3))
 
 
-def _so_far(view: View) -> Outage:
+def _outage_so_far(view: View) -> Outage:
     """What is remembered, with this view's signs of when the outage began."""
     last, job, server = view.recall(Outage), view.job, view.server
     cut_off = job.cut_off if job is not None else None
@@ -129,27 +129,27 @@ def _so_far(view: View) -> Outage:
     since = last.refused_since or cut_off or promoting or (seen_at(view) if known_down else None)
     if since is None or view.another_leads:
         return last
-    accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last, since)
+    accepted_at = last.accepted_at if last.failed_probe else _last_write_accepted_at(view, last, since)
     return last._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
 
 
-def _last_accepted(view: View, last: Outage, refused_since: Instant) -> Instant | None:
+def _last_write_accepted_at(view: View, last: Outage, refused_since: Instant) -> Instant | None:
     """By the last WAL that a crashed primary wrote, or by the last commit that a standby has replayed."""
     server, known = view.server, last.accepted_at
     if server.wal_written_at is not None and known != refused_since:
-        written = _instant(view, server.wal_written_at)
-        idle = known is not None and written < known - UNNOTICED
+        written = _to_instant(view, server.wal_written_at)
+        idle = known is not None and written < known - MAX_UNNOTICED_STALL
         if idle or written > refused_since:
             return known
         # WAL is still written while a disk hangs, though no commit is flushed.
-        return written if last.served else Instant(written - UNNOTICED)
+        return written if last.served else Instant(written - MAX_UNNOTICED_STALL)
     if (commit := observe_commits(view).acknowledged) is not None:
-        committed = _instant(view, commit)
+        committed = _to_instant(view, commit)
         return committed if known is None else max(known, committed)
     return known
 
 
-def _instant(view: View, wall: float) -> Instant:
+def _to_instant(view: View, wall: float) -> Instant:
     return Instant(min(seen_at(view), view.now + (wall - view.wall)))
 
 

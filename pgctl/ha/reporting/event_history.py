@@ -26,7 +26,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
 
 _REPLACE_DATA = frozenset({"rewind", "reinitialize", "recover", "clone"})
-_UNHEARD = 60.0
+_MAX_STOP_AGE = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
 digest = derived(settings_events.digest)
@@ -56,15 +56,19 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
 def completed(view: View, cluster: Cluster, settings: str) -> Journal:
     """The event history with all events that it lacks; `settings` is the digest of the present ones."""
     before = cluster.journal
-    news = _leadership(view, cluster)
+    news = _leadership_events(view, cluster)
     # If the event history begins later than the cluster, it is unknown since when the rest has been so.
     if not any(event.what == "recorded" for event in news):
-        news += [*_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
+        news += [
+            *_pause_events(view, cluster),
+            *_settings_events(view, cluster, settings),
+            *_membership_events(view, cluster),
+        ]
     news += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
     known = tuple(sorted((*_with_waits(view, before.events), *news), key=lambda event: event.at))
     if known != before.events:
-        known = _settle(known)
+        known = _with_former_primary_reports(known)
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
     seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
@@ -79,7 +83,7 @@ def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tupl
             yield member.name, member.recent_events
 
 
-def _changed(view: View, cluster: Cluster) -> bool:
+def _leader_or_timeline_changed(view: View, cluster: Cluster) -> bool:
     """Whether the leader or the timeline is another than the event history's."""
     seen = cluster.journal.reported
     return not cluster.journal.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
@@ -97,17 +101,17 @@ def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> li
     return sorted((event for event in mine if not event.failed), key=lambda event: event.what != "bootstrap")
 
 
-def _recorded(cluster: Cluster) -> set[tuple[str, str, str]]:
+def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
     """(member, time, what) of each event in the event history."""
     return {(event.member, event.at, event.what) for event in cluster.journal.events}
 
 
-def _leadership(view: View, cluster: Cluster) -> list[Event]:
+def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     """How this member became the leader, and how others did since the event history was last written."""
-    if not _changed(view, cluster):
+    if not _leader_or_timeline_changed(view, cluster):
         return []
     seen, timeline = cluster.journal.reported, view.server.timeline or 0
-    promotions = _own_promotions(view, _recorded(cluster))
+    promotions = _own_promotions(view, _recorded_keys(cluster))
     if not cluster.journal.known:
         if promotions and promotions[0].what == "bootstrap":
             return [promotions[0]]
@@ -128,7 +132,7 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
     if missed and (missed[-1].timeline, missed[-1].target) == (timeline, view.me):
         return missed
     if promotions:
-        return [*missed, _until_open(view, promotions[0])]
+        return [*missed, _extend_upgrade_downtime(view, promotions[0])]
     standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
     if standby_leader and seen.leader == view.me:
         followed = "as the remote primary has moved to it"
@@ -141,12 +145,12 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
     return [*missed, event._replace(noticed=True, standby_cluster=standby_leader)]
 
 
-def _until_open(view: View, event: Event) -> Event:
+def _extend_upgrade_downtime(view: View, event: Event) -> Event:
     """After a live upgrade writes begin in this cycle, and not when the member acquired the leader lock."""
     if event.what != "upgrade" or event.refused is None or event.refused.most is not None:
         return event
     now = own_events.stamp(view)
-    longer = max(0.0, _between(event.at, now) or 0.0)
+    longer = max(0.0, _seconds_between(event.at, now) or 0.0)
     return event._replace(at=now, refused=Refused(round(event.refused.least + longer, 3), None))
 
 
@@ -162,14 +166,14 @@ def _author(view: View, cluster: Cluster) -> str:
     return f"the agent of {view.me}" if written is not None and written == cluster.config else ""
 
 
-def _pause(view: View, cluster: Cluster) -> list[Event]:
+def _pause_events(view: View, cluster: Cluster) -> list[Event]:
     if view.settings.pause == cluster.journal.reported.pause:
         return []
     what = "pause" if view.settings.pause else "resume"
     return [Event(own_events.stamp(view), what)]
 
 
-def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
+def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]:
     """An event for changed settings; with their names, if this agent has seen the former ones."""
     if not cluster.journal.known or settings == cluster.journal.reported.config:
         return []
@@ -178,16 +182,16 @@ def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
     return [Event(own_events.stamp(view), "settings", by=_author(view, cluster), why=names)]
 
 
-def _members(view: View, cluster: Cluster) -> list[Event]:
+def _membership_events(view: View, cluster: Cluster) -> list[Event]:
     now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.journal.reported.members.keys()
     came = [Event(own_events.stamp(view), "joined", name) for name in sorted(now - seen)]
     return came + [Event(own_events.stamp(view), "gone", name) for name in sorted(seen - now)]
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
-    """What members did and the event history lacks, except how this one became the leader (`_leadership`)."""
-    before, recorded = cluster.journal, _recorded(cluster)
-    covered = _own_promotions(view, recorded) if _changed(view, cluster) else []
+    """What members did and the event history lacks, except how this one became the leader (`_leadership_events`)."""
+    before, recorded = cluster.journal, _recorded_keys(cluster)
+    covered = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
     found: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
@@ -205,17 +209,17 @@ def _with_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
         yield event if latest.waited == event.waited else latest
 
 
-def _settle(known: tuple[Event, ...]) -> tuple[Event, ...]:
+def _with_former_primary_reports(known: tuple[Event, ...]) -> tuple[Event, ...]:
     """Adds to each promotion or start what the former primary has said: when it stopped, and what was lost."""
     return tuple(
-        event._replace(refused=_with_stop(event, known[:place]), lost=_with_count(event, known[place + 1 :]))
+        event._replace(refused=_downtime_since_stop(event, known[:place]), lost=_counted_lost_wal(event, known[place + 1 :]))
         if (event.what in LEADER_CHANGES or event.refused is not None) and not event.failed
         else event
         for place, event in enumerate(known)
     )
 
 
-def _with_count(event: Event, later: tuple[Event, ...]) -> LostWal | None:
+def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
     """Returns what a change of primary has lost, once the former leader has counted that.
 
     Only the data that it had as the primary count. They are gone once it has replaced them, or has reached the new timeline.
@@ -234,7 +238,7 @@ def _with_count(event: Event, later: tuple[Event, ...]) -> LostWal | None:
     return event.lost
 
 
-def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
+def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
     """The write downtime, once the former leader has said when it stopped.
 
     It is exact if that one handed over. Otherwise its server may have committed nothing for long before it was stopped.
@@ -244,13 +248,13 @@ def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
         return refused
     own = (each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None)
     stop = next((each for each in own if (each.what in STOPS and not each.failed) or each.refused is not None), None)
-    closed_for = _between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
+    closed_for = _seconds_between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
     if stop is None or closed_for is None:
         return refused
     if event.what not in LEADER_CHANGES and not event.by and stop.rule != events.AT_AGENT_EXIT:
         return refused  # the agent may have started the server since, and been killed before it could record that
-    since_stop = downtime.extended(Refused(closed_for, closed_for), event.waited or Refused(0.0, 0.0))
-    most = refused.least + _UNHEARD if refused.most is None else refused.most
+    since_stop = downtime.plus_standby_wait(Refused(closed_for, closed_for), event.waited or Refused(0.0, 0.0))
+    most = refused.least + _MAX_STOP_AGE if refused.most is None else refused.most
     if not refused.least - DRIFT <= since_stop.least <= most + DRIFT:
         return refused
     handed_over = stop.what == "demotion" and not stop.noticed and (event.what == "switchover" or stop.by)
@@ -261,6 +265,6 @@ def _with_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
     return refused._replace(least=max(refused.least, min(since_stop.least, most)))
 
 
-def _between(first: str, second: str) -> float | None:
+def _seconds_between(first: str, second: str) -> float | None:
     (start, _), (end, _) = timestamp(first), timestamp(second)
     return None if start is None or end is None else round((end - start).total_seconds(), 3)

@@ -8,9 +8,9 @@ from pgctl.model.server.server_state import DiskSpace, Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes
 
-EVERY, KEPT, NEEDED = 60.0, 31, 11
+SAMPLE_INTERVAL, MAX_SAMPLES, MIN_SAMPLES = 60.0, 31, 11
 """Seconds between two samples of the free disk space, how many are kept, and how many a forecast needs."""
-LAST_SHARE, LAST_BYTES = 0.05, 1024**3
+LOW_FREE_SHARE, LOW_FREE_BYTES = 0.05, 1024**3
 """A file system with less than both is nearly full."""
 
 
@@ -25,13 +25,13 @@ def observe(view: View) -> FreeSpace:
     last, disk = view.recall(FreeSpace), view.server.disk
     if disk is None:
         return FreeSpace()
-    if last.samples and view.since(last.samples[-1][0]) < EVERY:
+    if last.samples and view.since(last.samples[-1][0]) < SAMPLE_INTERVAL:
         return last
     first = last.lsn or view.server.lsn
     grown = min(max(0, (view.server.lsn or 0) - (first or 0)), _max_wal_size(view))
     shared = disk.total == disk.wal_total
     sample = disk._replace(free=disk.free + (grown if shared else 0), wal_free=disk.wal_free + grown)
-    return FreeSpace((*last.samples, (view.now, sample))[-KEPT:], first)
+    return FreeSpace((*last.samples, (view.now, sample))[-MAX_SAMPLES:], first)
 
 
 def _max_wal_size(view: View) -> int:
@@ -43,13 +43,13 @@ def _max_wal_size(view: View) -> int:
         return 1024**3
 
 
-def full_in(view: View, *, wal: bool) -> float | None:
+def seconds_until_full(view: View, *, wal: bool) -> float | None:
     """Seconds until the file system of the data, or that of pg_wal, is full; None if it is not filling.
 
     The slower half of the samples gives the rate, so that one large file is no trend, nor WAL between two checkpoints.
     """
     samples, disk = view.recall(FreeSpace).samples, view.server.disk
-    if disk is None or len(samples) < NEEDED:
+    if disk is None or len(samples) < MIN_SAMPLES:
         return None
 
     def free(space: DiskSpace) -> int:
@@ -75,5 +75,5 @@ def wraparound_problem(view: View) -> str | None:
 def disk_problem(view: View) -> str | None:
     disk = view.server.disk
     places = (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)) if disk else ()
-    full = next((name for name, free, total in places if free < min(LAST_BYTES, LAST_SHARE * total)), None)
+    full = next((name for name, free, total in places if free < min(LOW_FREE_BYTES, LOW_FREE_SHARE * total)), None)
     return full and f"the disk for {full} is nearly full; `pgctl doctor` shows what to do"

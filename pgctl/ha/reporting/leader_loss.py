@@ -27,9 +27,9 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
 
-_MISSED = 0.75
+_RENEWAL_MISSED_TTLS = 0.75
 """A leader had missed a renewal this many TTLs before its lease ended: one is due every quarter."""
-_CEASED = 1.5
+_LAST_RENEWAL_TTLS = 1.5
 """Its last renewal was at most this many TTLs before that is noticed: etcd extends leases after an election of its own."""
 
 
@@ -69,11 +69,11 @@ def observe(view: View) -> LeaderLoss:
         watching = LeaderLoss(cluster.leader_name or "", stream_ended_at=found.stream_ended_at)
         return watching._replace(commit=found.commit, arrived_at=found.arrived_at)
     if cluster.leader is None:
-        found = _without_leader(view, cluster, found)
+        found = _observe_free_lock(view, cluster, found)
     return found._replace(silent_since=_silent_since(view, found, commits))
 
 
-def narrowed(view: View, refused: Refused | None, end: Instant) -> Refused | None:
+def with_best_lower_bound(view: View, refused: Refused | None, end: Instant) -> Refused | None:
     """The downtime of a failover that ended at `end`, with the best lower bound."""
     since = view.recall(LeaderLoss).silent_since
     if refused is None or since is None:
@@ -82,7 +82,7 @@ def narrowed(view: View, refused: Refused | None, end: Instant) -> Refused | Non
     return refused._replace(least=least if refused.most is None else min(least, refused.most))
 
 
-def _without_leader(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLoss:
+def _observe_free_lock(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLoss:
     if found.noticed_at is None:
         request = cluster.failover_request if was_read(view) and failover_requests.due(view) else None
         found = found._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
@@ -135,8 +135,8 @@ def _silent_since(view: View, found: LeaderLoss, commits: downtime.Commits) -> I
     if view.settings.fast_failover:
         return found.silent_since
     if last is not None and commits.acknowledged == commits.last and found.stream_ended_at is None:
-        prompt = view.began(found.arrived_at) - last <= view.settings.loop_wait + downtime.QUIET
-        if prompt and last >= found.noticed_at - _CEASED * ttl:
-            return Instant(last + downtime.QUIET)
-    signs = (found.noticed_at - _MISSED * ttl, found.stream_ended_at, found.arrived_at)
+        prompt = view.began(found.arrived_at) - last <= view.settings.loop_wait + downtime.QUIET_AFTER
+        if prompt and last >= found.noticed_at - _LAST_RENEWAL_TTLS * ttl:
+            return Instant(last + downtime.QUIET_AFTER)
+    signs = (found.noticed_at - _RENEWAL_MISSED_TTLS * ttl, found.stream_ended_at, found.arrived_at)
     return Instant(max(each for each in signs if each is not None))

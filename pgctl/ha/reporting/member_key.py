@@ -26,7 +26,7 @@ from pgctl.primitives.units import show_bytes
 ARCHIVE_FAILING_FOR = 300.0
 """Seconds: an archive may be unavailable for a moment."""
 
-_OF_PHASE = {
+_STATE_OF_PHASE = {
     Phase.PRIMARY: State.RUNNING,
     Phase.STANDBY: State.RUNNING,
     Phase.HUNG: State.RUNNING,
@@ -64,16 +64,16 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (serving.problem(view), ProblemKind.NOT_SERVING),
         (exhaustion.wraparound_problem(view), ProblemKind.WRAPAROUND),
         (exhaustion.disk_problem(view), ProblemKind.FULL_DISK),
-        (_restored(view), ProblemKind.RESTORED),
+        (_restored_data_problem(view), ProblemKind.RESTORED),
         (view.memory.needs_operator, ProblemKind.NEEDS_DECISION),
         (irreversible.problem(view), ProblemKind.NEEDS_DECISION),
-        (_abandoned_data(view), ProblemKind.ABANDONED_DATA),
+        (_abandoned_data_problem(view), ProblemKind.ABANDONED_DATA),
         (failure, ProblemKind.FAILURE),
         (name, ProblemKind.NAME),
         (view.server.start_error, ProblemKind.NEXT_START),
         (str(view.server.failed_start or ""), ProblemKind.FAILED_START),
-        (replay_progress.problem(view) or _far_behind(view), ProblemKind.SLOW_REPLAY),
-        (_blocked(view), ProblemKind.HELD_REPLAY),
+        (replay_progress.problem(view) or _replay_backlog_problem(view), ProblemKind.SLOW_REPLAY),
+        (_blocked_replay_problem(view), ProblemKind.HELD_REPLAY),
         (slow.problem(view), ProblemKind.SLOW_STANDBY),
         (outdated_dcs.describe(view), ProblemKind.OUTDATED_DCS),
         *((each, ProblemKind.LOST_SLOT) for each in lost_slots.problems(view)),
@@ -83,7 +83,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     return {text: kind for text, kind in found if text}
 
 
-def _far_behind(view: View) -> str | None:
+def _replay_backlog_problem(view: View) -> str | None:
     """The problem of a standby that has much WAL to replay: it could not accept writes soon."""
     size = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
     if size < replay.FAR_BEHIND or view.host.tags.nofailover:
@@ -91,7 +91,7 @@ def _far_behind(view: View) -> str | None:
     return f"it has {show_bytes(size)} of WAL to replay, and could accept writes only after that ({replay.forecast(size)})"
 
 
-def _blocked(view: View) -> str | None:
+def _blocked_replay_problem(view: View) -> str | None:
     """Why a standby does not stream: PostgreSQL connects again only when it has replayed all WAL that it has."""
     server = view.server
     if server.phase is not Phase.STANDBY or server.replication_state == "streaming" or server.restored_to:
@@ -101,7 +101,7 @@ def _blocked(view: View) -> str | None:
     return "its replay is paused" if server.replay_paused and not view.host.tags.nostream else None
 
 
-def _abandoned_data(view: View) -> str | None:
+def _abandoned_data_problem(view: View) -> str | None:
     if (replaced := irreversible.abandoned_data(view)) is None:
         return None
     return (
@@ -116,7 +116,7 @@ def _asks_for_release(view: View) -> bool:
     return gives_up_data or view.recall(ReleaseRequest).since is not None
 
 
-def _restored(view: View) -> str | None:
+def _restored_data_problem(view: View) -> str | None:
     if not view.server.restored_to:
         return None
     scope = "CLUSTER" if view.last_read is None else view.last_read.scope
@@ -138,8 +138,8 @@ def state(view: View) -> State:
         return job.state
     if view.server.restored_to and view.server.phase is Phase.STANDBY:
         return State.RESTORED
-    if view.server.phase in _OF_PHASE:
-        return _OF_PHASE[view.server.phase]
+    if view.server.phase in _STATE_OF_PHASE:
+        return _STATE_OF_PHASE[view.server.phase]
     if view.recall(Retries).start_failures and view.server.phase is Phase.DOWN:
         return State.START_FAILED
     control = view.server.control
@@ -159,7 +159,7 @@ def role(view: View) -> Role:
     if phase is Phase.EMPTY or (phase is Phase.DOWN and view.server.to_recover and not view.leads):
         return Role.UNINITIALIZED
     control = view.server.control
-    if view.leads and remote_primary.section(view) is not None and not divergence.was_primary(control):
+    if view.leads and remote_primary.standby_cluster(view) is not None and not divergence.was_primary(control):
         return Role.STANDBY_LEADER
     unread = control is None and not view.server.standby_signal
     if phase is not Phase.STANDBY and view.leads and (unread or divergence.was_primary(control)):
@@ -210,7 +210,7 @@ def member(view: ReadView) -> Member:
         backend_crashes=view.recall(BackendCrashes),
         archive_problems=archive_problems(view),
         upgrade=view.running.upgrade if view.running else None,
-        settings_copy=kept_settings.of_leader(view),
+        settings_copy=kept_settings.copy_to_publish(view),
         kept=view.cluster.kept if view.leads else {},
         fast_failover_on=host.dcs if view.settings.fast_failover else "",
         unit=host.unit,
@@ -261,24 +261,24 @@ def archive_problems(view: View) -> tuple[str, ...]:
     """
     if view.server.phase is not Phase.PRIMARY or not view.leads:
         return ()
-    return tuple(filter(None, (_archiver(view), _hole(view), _backups(view))))
+    return tuple(filter(None, (_archiver_problem(view), _archive_hole_problem(view), _backup_problem(view))))
 
 
-def _archiver(view: View) -> str | None:
+def _archiver_problem(view: View) -> str | None:
     server, since = view.server, view.server.archive_failing_since
     if since is None or view.wall - since <= ARCHIVE_FAILING_FOR:
         return None
-    last = f" since {_time(server.archived_at)}" if server.archived_at is not None else ""
+    last = f" since {_show_time(server.archived_at)}" if server.archived_at is not None else ""
     return f"no WAL has been archived{last}: archive_command fails on {server.archive_failure}; the server's log says why"
 
 
-def _hole(view: View) -> str | None:
+def _archive_hole_problem(view: View) -> str | None:
     if not (last := view.server.archive_hole):
         return None
     return f"the WAL archive has a hole that ends with {last}: nothing later can be restored until the next base backup"
 
 
-def _backups(view: View) -> str | None:
+def _backup_problem(view: View) -> str | None:
     last, most = view.server.last_backup, view.settings.maximum_backup_age
     if last is None or not most:
         return None
@@ -287,8 +287,10 @@ def _backups(view: View) -> str | None:
     if last.ended is None:
         return "there is no base backup"
     late = view.wall - last.ended > most
-    return f"the last base backup is of {_time(last.ended)}, which is longer ago than maximum_backup_age" if late else None
+    return (
+        f"the last base backup is of {_show_time(last.ended)}, which is longer ago than maximum_backup_age" if late else None
+    )
 
 
-def _time(seconds: float) -> str:
+def _show_time(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")

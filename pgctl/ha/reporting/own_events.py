@@ -34,7 +34,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 
-LONGEST = 300
+MAX_MESSAGE_LENGTH = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
 _HELD_FOR = 5.0
 """The event of a start waits so many seconds for commits to work. Then it is recorded, and completed when they do."""
@@ -90,12 +90,12 @@ def observe(view: View) -> OwnEvents:
         *earlier, taken = found.recent_events
         found = found._replace(recent_events=(*earlier, taken._replace(at=stamp(view))), acquiring=False)
     if found.held is not None:
-        found = _release(view, found, found.held)
+        found = _update_held_event(view, found, found.held)
     for event in view.ended_requests:
         found = _add(found, event)
     if view.ended is not None:
-        found = _finish(view, view.ended, found)
-    return _watch_server(view, found)
+        found = _record_ended_job(view, view.ended, found)
+    return _record_unexpected_stop(view, found)
 
 
 def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
@@ -106,12 +106,12 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
     """
     events = view.recall(OwnEvents)
     if events.held is not None:
-        events = _release(view, events, events.held)
+        events = _update_held_event(view, events, events.held)
     ended = view.ended
     if ended is not None and events.open_event is not None:
         has_stopped = ended.job.event in STOPS and ended.cut_off is not None
         if has_stopped or ended.ok or ended.job.request_id or not interrupted:
-            events = _finish(view, ended, events)
+            events = _record_ended_job(view, ended, events)
         if has_stopped:
             return events
     if last_stop is None or last_stop.cut_off is None:
@@ -122,7 +122,7 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
     )
 
 
-def _watch_server(view: View, events: OwnEvents) -> OwnEvents:
+def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     """Records a stop that no job has made: that of an operator, or of the fence. A crash is told by the next start."""
     server = view.server
     if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
@@ -163,14 +163,14 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
         return events  # which is over when the new version serves
     if job is not None:
-        event = _event(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
+        event = _event_at_job_start(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
         if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
             taken = _with_request(view, taken._replace(standby_cluster=True))
-        taken = _of_upgrade(view, taken)
+        taken = _as_upgrade_event(view, taken)
         return _add(events, taken)._replace(acquiring=taken.what == "lead")
     return events
 
@@ -187,7 +187,7 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
     return None if changed_since else f"{view.me} had become the leader before it was due"
 
 
-def _of_upgrade(view: ReadView, taken: Event) -> Event:
+def _as_upgrade_event(view: ReadView, taken: Event) -> Event:
     """The event of acquiring the leader lock, which after a live upgrade is that of the upgrade."""
     plan = view.cluster.upgrade
     if (plan.way, plan.step, plan.first) != (LIVE, Step.UPGRADED, view.me):
@@ -213,7 +213,7 @@ def _with_request(view: View, event: Event) -> Event:
     return event._replace(request=kind, by=request.by, restored_to=request.restored_to)
 
 
-def _event(view: View, job: Job) -> Event:
+def _event_at_job_start(view: View, job: Job) -> Event:
     """What is known of a job when it begins."""
     asked = (
         view.member_request
@@ -247,7 +247,7 @@ def _event(view: View, job: Job) -> Event:
     return event
 
 
-def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
+def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     """The events with the event of the job that has just ended."""
     open_event = events.open_event
     if open_event is None:
@@ -259,23 +259,25 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     stopped = ended.job.event in STOPS
     # A shutdown that has begun goes on, even if the agent does not wait for its end.
     goes_down = stopped and ended.cut_off is not None and view.server.phase in (Phase.STOPPING, Phase.DOWN)
-    failure = "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=LONGEST)
+    failure = "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
     event = open_event.event._replace(failed=failure, timeline=view.server.timeline)
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
-    refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
-    refused = leader_loss.narrowed(view, refused, at) if event.synchronous else refused
+    refused = downtime.ended_at(view, at) if ended.ok and ended.job.makes_writable else None
+    refused = leader_loss.with_best_lower_bound(view, refused, at) if event.synchronous else refused
     if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
         refused = refused._replace(least=0.0)
     # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
     event = event._replace(at=stamp(view, at), refused=refused, lost=None if gives_up_restored_data else ended.lost)
-    event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
+    event = event._replace(
+        poolers=ended.poolers[:MAX_MESSAGE_LENGTH], disconnected=holdups.show(ended.disconnected)[:MAX_MESSAGE_LENGTH]
+    )
     events = events._replace(open_event=None)
     if refused is None or not downtime.needs_standbys(view):
         return _add(events, event)
     if event.what in LEADER_CHANGES:
         events = _add(events, _with_wait(event, Refused(0.0, None)))
-    return _release(view, events, HeldEvent(event, at, at))
+    return _update_held_event(view, events, HeldEvent(event, at, at))
 
 
 def _former_primary_may_run(view: View, event: Event, refused: Refused, job_took: float) -> bool:
@@ -285,7 +287,7 @@ def _former_primary_may_run(view: View, event: Event, refused: Refused, job_took
     return event.what == "failover" and view.settings.pause
 
 
-def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
+def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
     """Records the held event once commits work, with the time that they have waited."""
     seen_at = downtime.seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
@@ -306,7 +308,7 @@ def _release(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
 
 def _with_wait(event: Event, waited: Refused) -> Event:
     assert event.refused is not None
-    return event._replace(refused=downtime.extended(event.refused, waited), waited=waited)
+    return event._replace(refused=downtime.plus_standby_wait(event.refused, waited), waited=waited)
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:

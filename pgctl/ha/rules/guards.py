@@ -60,7 +60,7 @@ def _why_useless(view: ReadView) -> str | None:
         return cluster.show_identifiers(view)
     if cluster.paused(view):
         return None
-    if outdated_dcs.lock_outdated(view):
+    if outdated_dcs.holds_outdated_lock(view):
         return outdated_dcs.describe(view)
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)

@@ -11,7 +11,7 @@ _OTHER_SLOTS_OF_POSTGRESQL = r"pg_createsubscriber_\d+_[0-9a-f]+|pg_conflict_det
 """Source: PostgreSQL 15, 31.2 Subscription; 17, pg_createsubscriber; 19, retain_dead_tuples."""
 
 
-def objection(view: ReadView, slot: Slot) -> str | None:
+def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
     """Returns why the slot must not be dropped now, or None if it may."""
     if view.settings.pause:
         return "the cluster is paused"

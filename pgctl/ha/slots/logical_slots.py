@@ -52,17 +52,19 @@ class CopiedSlots(NamedTuple):
 
 def copy_method(view: ReadView) -> LogicalSlotMethod:
     """How a permanent logical slot comes to this standby."""
-    return logical_slot_method(view.server.version, synchronized=not _switched_off(view) and cascade(view) is None)
+    return logical_slot_method(
+        view.server.version, synchronized=not _slot_sync_is_off(view) and cascading_upstream(view) is None
+    )
 
 
-def _switched_off(view: View) -> bool:
+def _slot_sync_is_off(view: View) -> bool:
     """Whether the operator has configured PostgreSQL not to synchronize slots."""
     parameters = view.settings.postgresql.get("parameters")
     given = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
     return str(given).lower() in ("off", "false", "no", "0")
 
 
-def cascade(view: ReadView) -> Member | None:
+def cascading_upstream(view: ReadView) -> Member | None:
     """The running member that this standby streams from instead of the leader."""
     above = view.host.tags.replicatefrom
     found = view.cluster.member(above) if above and above != view.me else None
@@ -74,7 +76,7 @@ def wanted(view: ReadView) -> dict[str, WantedSlot]:
     """The permanent logical slots of this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
-    failover = has_failover_slots(view.server.version) and not _switched_off(view)
+    failover = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     return {name: replace(slot, failover=failover) for name, slot in wanted_slots.permanent_logical(view).items()}
 
 
@@ -84,7 +86,7 @@ def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
     if view.cluster.config is None or view.cluster.leader is None:
         return LogicalPlan()
     if view.server.phase is Phase.PRIMARY:
-        return _on_primary(view)
+        return _plan_on_primary(view)
     if view.server.phase is not Phase.STANDBY or leader is None:
         return LogicalPlan()
     how, have, want = copy_method(view), {slot.name: slot for slot in view.server.slots}, wanted(view)
@@ -98,20 +100,20 @@ def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
         and name in positions
     )
     advance = tuple(
-        (want[name], at) for name, slot in have.items() if name in want and (at := _goal(view, slot)) is not None
+        (want[name], at) for name, slot in have.items() if name in want and (at := _advance_target(view, slot)) is not None
     )
     ask = tuple(
         name
         for name in want
         if how is LogicalSlotMethod.COPIED and name in have and name not in view.recall(CopiedSlots).ready_slots
     )
-    look, sort = _missing(view), _unsorted(view, want) if how is LogicalSlotMethod.SYNCHRONIZED else ()
-    sync = tuple(name for name, slot in have.items() if name in want and _may_give_way(view, slot))
+    look, sort = _missing_copies(view), _not_yet_synced(view, want) if how is LogicalSlotMethod.SYNCHRONIZED else ()
+    sync = tuple(name for name, slot in have.items() if name in want and _may_replace_with_synced(view, slot))
     asked = leader if create or ask or look or sort or sync else None
     return LogicalPlan(create, advance, (), (*ask, feedback_slot(view)) if ask else (), look, sort, asked, sync)
 
 
-def in_the_way(view: ReadView, slot: Slot) -> bool:
+def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
     """Whether a slot on a standby prevents the server from synchronizing the leader's: it is from this server's time as a
     primary, or made by this agent.
     """
@@ -123,21 +125,21 @@ def in_the_way(view: ReadView, slot: Slot) -> bool:
     return slot.failover or (marked and slot.name in wanted(view))
 
 
-def _may_give_way(view: ReadView, slot: Slot) -> bool:
+def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
     """Whether to try to replace a sound slot that is in the way. It stays in use until that succeeds."""
     untouchable = view.settings.pause or slot.active or wanted_slots.ignored(view, slot)
     sound = slot.wal_status != "lost" and not broken(view, slot)
-    return in_the_way(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
+    return blocks_slot_sync(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
-def _unsorted(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
+def _not_yet_synced(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
     """Slots that PostgreSQL does not synchronize here, or not yet: the leader's may be no failover slots."""
     kept = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
     positions = view.cluster.status.slots
     return tuple(name for name in want if name in positions and name not in kept)
 
 
-def _on_primary(view: ReadView) -> LogicalPlan:
+def _plan_on_primary(view: ReadView) -> LogicalPlan:
     want, have = wanted(view), {slot.name: slot for slot in view.server.slots}
     unknown = bool(view.server.problem)  # which slots it has
     create = tuple(slot for name, slot in want.items() if not (name in have or unknown or name in lost_slots.names(view)))
@@ -152,7 +154,7 @@ def _on_primary(view: ReadView) -> LogicalPlan:
     return LogicalPlan(create, (), plain)
 
 
-def _goal(view: ReadView, slot: Slot) -> Lsn | None:
+def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
     """The position to which to advance a slot on a standby; None if it is there, or if PostgreSQL advances it."""
     servers = slot.synced or slot.temporary
     mine = slot.type == wanted_slots.LOGICAL and not (servers or slot.active or wanted_slots.ignored(view, slot))
@@ -169,7 +171,7 @@ def broken(view: View, slot: Slot) -> bool:
 
 def feedback_slot(view: ReadView) -> str:
     """The leader's physical slot that receives this standby's feedback: its own, or that of the standby between them."""
-    above = cascade(view)
+    above = cascading_upstream(view)
     return slot_name(above.name if above is not None else view.me)
 
 
@@ -182,17 +184,17 @@ def ready(view: ReadView, slot: Slot) -> bool:
         return False
     if slot.synced or slot.failover:  # the latter is from this server's time as the primary
         return True
-    return slot.name in view.recall(CopiedSlots).ready_slots or _reached(view, slot)
+    return slot.name in view.recall(CopiedSlots).ready_slots or _consumer_has_reached(view, slot)
 
 
-def _is_copy(view: View) -> bool:
+def _version_copies_slots(view: View) -> bool:
     return logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED
 
 
-def _reached(view: ReadView, slot: Slot) -> bool:
+def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
     """Whether the consumer has reached the position of a slot that this standby has created."""
     begins = slot.confirmed_flush_lsn
-    return not _is_copy(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
+    return not _version_copies_slots(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
 
 
 def unready(view: View) -> tuple[str, ...]:
@@ -222,7 +224,7 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
         return slot.name in lost_slots.names(view)
     # A standby asks for WAL only when it has replayed its own: before that its position says little.
     ahead = view.server.receive_lsn is not None and consumer > (view.server.lsn or 0)
-    return ahead or not (_is_copy(view) or ready(view, slot))
+    return ahead or not (_version_copies_slots(view) or ready(view, slot))
 
 
 def warning(view: View) -> tuple[str, ...]:
@@ -254,19 +256,23 @@ def observe(view: View) -> CopiedSlots:
         return found
     have = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
     same_leader = known.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
-    kept = found.ready_slots if same_leader or not _is_copy(view) else ()
-    primary = view.server.phase is Phase.PRIMARY and not _is_copy(view)
-    good = [slot.name for slot in have if primary or slot.name in kept or _reached(known, slot) or _protected(known, slot)]
+    kept = found.ready_slots if same_leader or not _version_copies_slots(view) else ()
+    primary = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
+    good = [
+        slot.name
+        for slot in have
+        if primary or slot.name in kept or _consumer_has_reached(known, slot) or _catalog_rows_are_kept(known, slot)
+    ]
     return found._replace(ready_slots=tuple(sorted(good)))
 
 
-def _protected(view: ReadView, copy: Slot) -> bool:
+def _catalog_rows_are_kept(view: ReadView, copy: Slot) -> bool:
     """L ≤ S and P ≤ S, each known."""
     xmins = dict(view.logical.xmins) if view.logical is not None else {}
-    return all(_up_to(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
+    return all(_xid_precedes_or_equals(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
 
 
-def _up_to(one: int | None, other: int | None) -> bool:
+def _xid_precedes_or_equals(one: int | None, other: int | None) -> bool:
     """Transaction numbers wrap around: they are compared by their distance."""
     return one is not None and other is not None and (other - one) % 2**32 < 2**31
 
@@ -277,10 +283,10 @@ def _up_to(one: int | None, other: int | None) -> bool:
 def to_copy(view: ReadView) -> tuple[str, ...]:
     """Slots that are missing on a running standby, and would be copied by a restart now."""
     found = view.logical.copyable if view.logical is not None else ()
-    return tuple(name for name in _missing(view) if name in found)
+    return tuple(name for name in _missing_copies(view) if name in found)
 
 
-def _missing(view: ReadView) -> tuple[str, ...]:
+def _missing_copies(view: ReadView) -> tuple[str, ...]:
     if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
         return ()
     if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
@@ -296,9 +302,9 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     logical = [slot for slot in wanted_slots.permanent(view).values() if slot.type == wanted_slots.LOGICAL]
     if not logical or not wanted_slots.use_slots(view) or view.settings.standby_cluster is not None:
         return conf
-    own = has_failover_slots(view.server.version) and not _switched_off(view)
+    own = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if not conf.standby:
-        return replace(conf, confirm_slots=_confirming(view) if own else ())
+        return replace(conf, confirm_slots=_slots_that_consumers_await(view) if own else ())
     kept = view.memory.conf
     if kept is not None and kept.standby and view.cluster.leader is None:
         # Without a leader the last settings stay: nothing may delay a race.
@@ -315,20 +321,24 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     return replace(
         conf,
         hot_standby_feedback=mine or feeds or conf.hot_standby_feedback,
-        sync_slots=mine and own and cascade(view) is None,
+        sync_slots=mine and own and cascading_upstream(view) is None,
         copy_slots=tuple(sorted(wanted(view))) if mine else (),
         leader=leader if mine else None,
     )
 
 
-def _confirming(view: ReadView) -> tuple[str, ...]:
+def _slots_that_consumers_await(view: ReadView) -> tuple[str, ...]:
     """Slots of the standbys that stream from here and may take over: no consumer may be ahead of them.
 
     If the server cannot say which of them stream, their keys do.
     """
     streaming = {slot.name for slot in view.server.slots if slot.active and slot.type == wanted_slots.PHYSICAL}
-    able = [member for member in wanted_slots.streaming(view) if not member.tags.nofailover and member.name != view.me]
+    able = [
+        member
+        for member in wanted_slots.members_without_nostream(view)
+        if not member.tags.nofailover and member.name != view.me
+    ]
     if not view.server.queried:
-        direct = (member for member in able if wanted_slots.expected_active(view, member, leading=True))
+        direct = (member for member in able if wanted_slots.should_stream_from_here(view, member, leading=True))
         streaming = {slot_name(member.name) for member in direct if member.replication_state == "streaming"}
     return tuple(sorted(streaming.intersection(slot_name(member.name) for member in able)))

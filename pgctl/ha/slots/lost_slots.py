@@ -59,17 +59,17 @@ def problems(view: View) -> tuple[str, ...]:
     if view.server.phase is not Phase.PRIMARY or view.server.problem or not was_read(view) or not view.leads:
         return ()
     have, defined = {slot.name for slot in view.server.slots}, wanted_slots.permanent_logical(view)
-    return tuple(_invalidated(name) if name in have else _missing(defined[name]) for name in names(view))
+    return tuple(_describe_invalidated(name) if name in have else _describe_missing(defined[name]) for name in names(view))
 
 
-def _invalidated(name: str) -> str:
+def _describe_invalidated(name: str) -> str:
     return (
         f"logical slot {name} is invalidated, and its consumer has missed changes; run "
         f"SELECT pg_drop_replication_slot('{name}') in its database, then resynchronize the consumer with the new slot"
     )
 
 
-def _missing(slot: WantedSlot) -> str:
+def _describe_missing(slot: WantedSlot) -> str:
     return (
         f"logical slot {slot.name} is lost, as this server became the primary without it; run SELECT "
         f"pg_create_logical_replication_slot('{slot.name}', '{slot.plugin}') in {slot.database}, "

@@ -59,7 +59,11 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     physical = (slot for slot in want.values() if slot.type == wanted_slots.PHYSICAL)  # logical ones can take long
     create = tuple(slot for slot in physical if steps.get(slot.name, Step.RENEW) is Step.RENEW)
     clear, give_up = (tuple(name for name in have if steps[name] is what) for what in (Step.CLEAR_XMIN, Step.GIVE_UP))
-    goals = {name: _goal(view, slot, leading=leading) for name, slot in have.items() if name in want and name not in gone}
+    goals = {
+        name: _advance_target(view, slot, leading=leading)
+        for name, slot in have.items()
+        if name in want and name not in gone
+    }
     goals |= dict.fromkeys(give_up, own_position(view))
     advance = tuple((name, goal) for name, goal in goals.items() if goal is not None)
     notes = (*_notes(view, want, gone), *(_GIVEN_UP.format(name) for name in give_up))
@@ -71,31 +75,31 @@ def before_promotion(view: ReadView) -> SlotPlan:
     drop = tuple(
         slot.name
         for slot in view.server.slots
-        if not droppable.objection(view, slot) and logical_slots.leaves_gap(view, slot)
+        if not droppable.reason_to_keep(view, slot) and logical_slots.leaves_gap(view, slot)
     )
     return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
 def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
     """What to do with one slot."""
-    if droppable.objection(view, slot) or _servers_own(view, slot):
+    if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
     if want is None:
-        unsure = wanted_slots.unreadable(view) or slot.name in wanted_slots.unusable(view)
+        unsure = wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
         return Step.KEEP if unsure else Step.DROP
-    if differs(slot, want) or _replaceable(view, slot):
+    if differs(slot, want) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
-        return _of_physical(view, slot, leading=leading)
+        return _step_for_physical(view, slot, leading=leading)
     # Nothing would ever advance a standby's copy of a lost slot.
-    of_no_use = leading_elsewhere(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
+    of_no_use = another_holds_lock(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
     return Step.DROP if of_no_use else Step.KEEP
 
 
-def _of_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
+def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     """What to do with a wanted physical slot that is not in use."""
-    unused = not _expected_active(view, slot.name, leading=leading)
-    frozen = unused and slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
+    unused = not _owner_should_stream_from_here(view, slot.name, leading=leading)
+    frozen = unused and slot.has_xmin and (another_holds_lock(view) or view.server.phase is Phase.PRIMARY)
     owner = wanted_slots.owners(view).get(slot.name)
     if (unused and slot.restart_lsn is None) or (
         frozen and (membership.is_streaming(owner) or membership.is_leading(owner))
@@ -117,7 +121,7 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
     retained = own_position(view) - max(slot.restart_lsn, known_position(view, slot.name))
     if retained <= max(disk.wal_free, LITTLE_WAL):
         return False
-    return slot.name in wanted_slots.of_members(view) and slot.name not in map(slot_name, sync.standbys)
+    return slot.name in wanted_slots.member_slot_names(view) and slot.name not in map(slot_name, sync.standbys)
 
 
 def differs(slot: Slot, want: WantedSlot) -> bool:
@@ -125,50 +129,50 @@ def differs(slot: Slot, want: WantedSlot) -> bool:
     return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
 
 
-def _replaceable(view: ReadView, slot: Slot) -> bool:
+def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
     """Whether an unusable slot may be created again. A logical one only from the leader's sound one: a new slot would give
     its consumer a gap instead of an error.
     """
     if slot.wal_status != "lost" and not logical_slots.broken(view, slot):
         return False
-    standby = view.server.phase is Phase.STANDBY and leading_elsewhere(view)
+    standby = view.server.phase is Phase.STANDBY and another_holds_lock(view)
     return slot.type == wanted_slots.PHYSICAL or (standby and slot.name in view.cluster.status.slots)
 
 
-def leading_elsewhere(view: ReadView) -> bool:
+def another_holds_lock(view: ReadView) -> bool:
     return view.cluster.leader_name not in (None, view.me)
 
 
-def _servers_own(view: ReadView, slot: Slot) -> bool:
+def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
     """A failover slot belongs to the server and the operator, unless it prevents a synchronized one.
 
     In a standby cluster a lost one would only retain WAL. But PostgreSQL lets nobody drop one that it has synchronized.
     """
     if view.settings.standby_cluster is not None and slot.name in lost_slots.names(view):
         return slot.synced
-    return slot.failover and not logical_slots.in_the_way(view, slot)
+    return slot.failover and not logical_slots.blocks_slot_sync(view, slot)
 
 
-def _expected_active(view: ReadView, name: str, *, leading: bool) -> bool:
+def _owner_should_stream_from_here(view: ReadView, name: str, *, leading: bool) -> bool:
     member = wanted_slots.owners(view).get(name)
-    return member is not None and wanted_slots.expected_active(view, member, leading=leading)
+    return member is not None and wanted_slots.should_stream_from_here(view, member, leading=leading)
 
 
-def _goal(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
+def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     """The position to which to advance an unused physical slot; None if it is there, or if another one advances it."""
     if slot.type != wanted_slots.PHYSICAL or slot.active or slot.temporary or slot.restart_lsn is None:
         return None
-    if wanted_slots.ignored(view, slot) or _expected_active(view, slot.name, leading=leading):
+    if wanted_slots.ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
-    if leading and slot.name in wanted_slots.of_members(view) and slot.name not in wanted_slots.owners(view):
+    if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
         return None  # `/status` may still have the position of the former leader, which is too far for its rewind
     goal = min(known_position(view, slot.name), own_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):
-        goal = min(goal, _kept_for_rewind(view, slot.restart_lsn))
+        goal = min(goal, _oldest_lsn_for_rewind(view, slot.restart_lsn))
     return goal if goal > slot.restart_lsn else None
 
 
-def _kept_for_rewind(view: View, kept_from: Lsn) -> Lsn:
+def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
     """Returns from where this standby keeps WAL for a rewind of the leader. It keeps no more than there is free space."""
     server = view.server
     fits = server.disk is None or own_position(view) - kept_from <= server.disk.wal_free
@@ -193,7 +197,7 @@ def own_position(view: View) -> Lsn:
 def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -> Iterator[str]:
     """What an operator should know, a sentence each. They stay the same as long as they hold."""
     by_slot: dict[str, list[str]] = {}
-    for member in wanted_slots.streaming(view):
+    for member in wanted_slots.members_without_nostream(view):
         by_slot.setdefault(slot_name(member.name), []).append(member.name)
     for name, members in by_slot.items():
         if len(members) > 1:
@@ -201,7 +205,7 @@ def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -
     for name, permanent in wanted_slots.permanent(view).items():
         if name in by_slot and permanent.type == wanted_slots.LOGICAL:
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
-    for name in wanted_slots.unusable(view):
+    for name in wanted_slots.invalid_definitions(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
     known = {*want, *by_slot, *wanted_slots.permanent(view)}  # a member that may not be promoted keeps only some of them
     known.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
@@ -218,4 +222,4 @@ def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -
 
 def _kept_anyway(view: ReadView, slot: Slot) -> bool:
     """Whether the slot would stay even if it were not in use."""
-    return _servers_own(view, slot) or droppable.objection(view, replace(slot, active=False)) is not None
+    return _is_managed_by_postgresql(view, slot) or droppable.reason_to_keep(view, replace(slot, active=False)) is not None

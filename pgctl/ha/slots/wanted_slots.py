@@ -44,26 +44,26 @@ def retained(view: ReadView) -> Retained:
     Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway. A drained member
     counts as present for the time that was announced.
     """
-    present = {slot_name(member.name): view.now for member in streaming(view)}
+    present = {slot_name(member.name): view.now for member in members_without_nostream(view)}
     before = dict(view.recall(Retained).seen)
     inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in before}
     awaited = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
     drained = {name: view.now for name in awaited if name in view.cluster.status.retain_slots}
     merged = {**inherited, **before, **drained, **present}
     keep = view.settings.member_slots_ttl
-    lasting = {name for name, slot in _defined(view.settings).items() if slot.type == PHYSICAL}
+    lasting = {name for name, slot in _defined_slots(view.settings).items() if slot.type == PHYSICAL}
     left_out = lasting | ({slot_name(name) for name in view.forgotten} - present.keys())
     seen = ((name, at) for name, at in merged.items() if view.now - at <= keep and name not in left_out)
     return Retained(tuple(sorted(seen)))
 
 
-def streaming(view: ReadView) -> tuple[Member, ...]:
+def members_without_nostream(view: ReadView) -> tuple[Member, ...]:
     """Members that receive WAL by streaming, by name."""
-    return _streaming(view.cluster)
+    return _members_without_nostream(view.cluster)
 
 
 @derived
-def _streaming(cluster: Cluster) -> tuple[Member, ...]:
+def _members_without_nostream(cluster: Cluster) -> tuple[Member, ...]:
     return tuple(sorted((member for member in cluster.members if not member.tags.nostream), key=lambda member: member.name))
 
 
@@ -74,10 +74,10 @@ def owners(view: ReadView) -> Mapping[str, Member]:
 
 @derived
 def _owners(cluster: Cluster) -> Mapping[str, Member]:
-    return {slot_name(member.name): member for member in reversed(_streaming(cluster))}
+    return {slot_name(member.name): member for member in reversed(_members_without_nostream(cluster))}
 
 
-def expected_active(view: ReadView, member: Member, *, leading: bool) -> bool:
+def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) -> bool:
     """Whether `member` should stream from here: by its tag, or from the leader while its configured upstream is down."""
     upstream = member.tags.replicatefrom
     if not leading:
@@ -95,7 +95,7 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """The slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
     if not use_slots(view):
         return {}
-    names = _for_members(view, leading=leading)
+    names = _wanted_member_slots(view, leading=leading)
     may_lead = leading or not view.host.never_leads
     found = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
     for name, slot in permanent(view).items():
@@ -104,8 +104,8 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     return found
 
 
-def _for_members(view: ReadView, *, leading: bool) -> set[str]:
-    followers = {name for name, member in owners(view).items() if expected_active(view, member, leading=leading)}
+def _wanted_member_slots(view: ReadView, *, leading: bool) -> set[str]:
+    followers = {name for name, member in owners(view).items() if should_stream_from_here(view, member, leading=leading)}
     if not view.settings.member_slots_ttl or (view.host.never_leads and not leading):
         return followers
     kept = retained(view).names if leading else view.cluster.status.retain_slots
@@ -116,11 +116,11 @@ def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
     """Whether this member keeps permanent logical slots: it is the leader, or streams and may take over. Not in a standby
     cluster.
     """
-    may_lead = leading or not (view.host.never_leads or _without_stream(view))
+    may_lead = leading or not (view.host.never_leads or _is_behind_nostream(view))
     return may_lead and view.settings.standby_cluster is None
 
 
-def _without_stream(view: ReadView) -> bool:
+def _is_behind_nostream(view: ReadView) -> bool:
     """Whether this member, or one above it in the cascade, does not stream: logical positions would never arrive in time."""
     if view.host.tags.nostream:
         return True
@@ -139,7 +139,7 @@ def _without_stream(view: ReadView) -> bool:
 def permanent(view: View) -> dict[str, WantedSlot]:
     """The slots of the `slots` setting that this kind of cluster keeps; never one with the name of this member's slot."""
     own = slot_name(view.me)
-    return {name: slot for name, slot in _defined(view.settings).items() if name != own}
+    return {name: slot for name, slot in _defined_slots(view.settings).items() if name != own}
 
 
 def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
@@ -152,16 +152,16 @@ def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
     if not use_slots(view) or not view.settings.slots:
         return {}
     taken = {*owners(view), slot_name(view.me)}
-    return {slot.name: slot for slot in _defined_logical(view.settings) if slot.name not in taken}
+    return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in taken}
 
 
 @derived
-def _defined_logical(settings: Settings) -> tuple[WantedSlot, ...]:
+def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
     slots = (permanent_slot(name, definition, "primary") for name, definition in settings.slots.items())
     return tuple(slot for slot in slots if slot is not None and slot.type == LOGICAL)
 
 
-def of_members(view: ReadView) -> tuple[str, ...]:
+def member_slot_names(view: ReadView) -> tuple[str, ...]:
     """The slots that exist only for the sake of members, present or not, or of the partner's."""
     of_partner = () if view.settings.pair is None else (pair_setting.SLOT,)
     names = {*owners(view), *view.cluster.status.retain_slots, *of_partner} - view.settings.slots.keys()
@@ -169,7 +169,7 @@ def of_members(view: ReadView) -> tuple[str, ...]:
 
 
 @derived
-def _defined(settings: Settings) -> Mapping[str, WantedSlot]:
+def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
     kind = "standby" if settings.standby_cluster is not None else "primary"
     slots = {name: permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
     pair = settings.pair
@@ -190,13 +190,13 @@ def permanent_slot(name: str, definition: object, cluster_type: str) -> WantedSl
     return WantedSlot(name) if kind == PHYSICAL else None
 
 
-def unusable(view: View) -> tuple[str, ...]:
+def invalid_definitions(view: View) -> tuple[str, ...]:
     """Names in `slots` with an invalid definition: such slots are neither created nor dropped."""
-    return _unusable(view.settings)
+    return _invalid_definitions(view.settings)
 
 
 @derived
-def _unusable(settings: Settings) -> tuple[str, ...]:
+def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
     return tuple(
         name
         for name, definition in settings.slots.items()
@@ -204,7 +204,7 @@ def _unusable(settings: Settings) -> tuple[str, ...]:
     )
 
 
-def unreadable(view: ReadView) -> bool:
+def has_malformed_settings(view: ReadView) -> bool:
     """Whether `slots` or `ignore_slots` are malformed: then no slot that they may mean is dropped."""
     config = view.cluster.config
     slots = [value for key in SLOTS if (value := (config or {}).get(key)) is not None]

@@ -49,7 +49,7 @@ def write(
         _lines(instance, conf, "ident"),
         _main(instance, settings(instance, conf, recovery), own),
     ]
-    resets.mark(instance, held_back=conf.held_back)
+    resets.set_held_back(instance, held_back=conf.held_back)
     if conf.settings is not None:
         settings_copy.write(instance.data_dir, conf.settings)
     if conf.last_promotion is not None:

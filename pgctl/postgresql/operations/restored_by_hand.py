@@ -39,7 +39,7 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
     recovery, data_dir = _settings(instance), instance.data_dir
     recovery.setdefault("restore_command", config_files.restore_command(instance))
     if recovery.setdefault("recovery_target_timeline", "latest") == "latest" and conf.timelines is not None:
-        cluster_timelines.bring(instance, controldata.read(instance), conf.timelines)
+        cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
         recovery["recovery_target_timeline"] = str(conf.timelines.line.timeline)
     files.write(_begun(data_dir), "")
     restored.replay(instance, recovery, conf, timeline)

@@ -126,7 +126,7 @@ def _history_of(instance: Instance, source: Upstream) -> TimelineHistory:
 
 def _keep(instance: Instance, source: TimelineHistory) -> None:
     control = controldata.read(instance)
-    own = timeline_history.of(instance, control.last_timeline) if control else None
+    own = timeline_history.local_if_readable(instance, control.last_timeline) if control else None
     size = segments.size(instance)
     if control is None or own is None or not size:
         raise ServerError("pg_control or pg_wal is incomplete")

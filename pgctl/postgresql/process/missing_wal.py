@@ -40,7 +40,7 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         found = {str(row[0]) for row in conn.rows(_FILES, [name], deadline)}
         gone = newest[8:] > name if not found else not awaited and _unstreamable(instance, newest, name, found)
     # The answer lets a clone replace the data, so the leader must be known to have what they have.
-    if not gone or resets.separates(instance, leader, controldata.read(instance), deadline):
+    if not gone or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
         return ""
     return name if not awaited or awaited_at_start(instance) == (awaited, False) else ""
 

@@ -23,7 +23,9 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
         return found._replace(parted=rewind_undo.parting(instance.data_dir, found))
     control = controldata.read(instance)
     by_reset = _parting_by_reset(instance, upstream, control, deadline)
-    return found._replace(parted=by_reset or same_log.parting(instance, upstream, found, control, replayed, deadline))
+    return found._replace(
+        parted=by_reset or same_log.find_divergence(instance, upstream, found, control, replayed, deadline)
+    )
 
 
 def _parting_by_reset(
@@ -31,9 +33,9 @@ def _parting_by_reset(
 ) -> Parting | None:
     """Returns how pg_resetwal has parted the two servers, if it has. Raises NoAnswer, because a standby connects on None."""
     try:
-        if resets.separates(instance, upstream, control, deadline):
+        if resets.upstream_was_reset(instance, upstream, control, deadline):
             return Parting.WAL_RESET
-        return Parting.UNSEEN if resets.only_here(instance, upstream, control, deadline) else None
+        return Parting.UNSEEN if resets.was_reset_only_here(instance, upstream, control, deadline) else None
     except NoAnswer:
         raise
     except ServerError:  # the rewind role may be refused; `missing_wal.find` then reports nothing either

@@ -235,7 +235,7 @@ class Server:
             return False
         changed = self._configuration.write(conf, reload=reload)
         if conf.standby and conf.timelines is not None and (conf.archive_line or not reload):
-            cluster_timelines.bring(self._instance, controldata.read(self._instance), conf.timelines)
+            cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
         if changed and reload:
             if conf.standby:
                 physical_slots.try_create_on_upstream(self.configured(conf), conf.upstream)

@@ -59,9 +59,11 @@ class StateReader:
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
             self._record_parameters(instance, found, deadline)
             if found.postmaster != self._checked_for_reset:
-                resets.note(instance)
+                resets.record_position(instance)
                 self._checked_for_reset = found.postmaster
-        if found.archive_failure and not os.path.exists(archive_backlog.mark(instance, found.archive_failure, "ready")):
+        if found.archive_failure and not os.path.exists(
+            archive_backlog.status_file(instance, found.archive_failure, "ready")
+        ):
             found = replace(found, archive_failure="")  # the file no longer waits, as when the agent has archived it
         failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None
         self._archive_failing_since = failing
@@ -86,7 +88,7 @@ class StateReader:
             kept_names=notes.names,
             restored_to=notes.restored_to,
             to_recover=restored_by_hand.goal(instance),
-            history=timeline_history.of(instance, timeline),
+            history=timeline_history.local_if_readable(instance, timeline),
             kept_data=notes.kept_data,
             replaced_data=notes.replaced_data,
             last_backup=self.last_backup,

@@ -17,7 +17,7 @@ from pgctl.primitives.units import parse_bool
 
 log = logging.getLogger(__name__)
 
-_ARCHIVE = 60.0
+_COMMAND_TIMEOUT = 60.0
 
 
 def archive_ready_segments(instance: Instance) -> None:
@@ -25,8 +25,8 @@ def archive_ready_segments(instance: Instance) -> None:
     the first failure.
     """
     command = command_in(instance.options.parameters)
-    for mark in sorted(_status(instance).glob("*.ready")) if command else ():
-        if not _archived(instance, command, mark.stem):
+    for mark in sorted(_status_dir(instance).glob("*.ready")) if command else ():
+        if not _try_to_archive(instance, command, mark.stem):
             return
         mark.rename(mark.with_suffix(".done"))
 
@@ -40,39 +40,39 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
     if control is None:
         return
     command, segment = command_in(instance.options.parameters), control.redo_wal_file
-    done = _status(instance) / f"{segment}.done"
+    done = _status_dir(instance) / f"{segment}.done"
     if not command or control.state != "shut down" or not segment or done.exists():
         return
     # Asynchronous pgBackRest takes only files with a `.ready` mark, which an incomplete segment must not get.
-    if _archived(instance, f"export PGBACKREST_ARCHIVE_ASYNC=n; {command}", segment):
+    if _try_to_archive(instance, f"export PGBACKREST_ARCHIVE_ASYNC=n; {command}", segment):
         log.info("archived the last WAL segment  segment=%s", segment)
         files.write(done, "")
-        files.remove_if_there(_status(instance) / f"{segment}.ready")
+        files.remove_if_there(_status_dir(instance) / f"{segment}.ready")
 
 
-def _status(instance: Instance) -> Path:
+def _status_dir(instance: Instance) -> Path:
     return instance.wal_dir / "archive_status"
 
 
-def always(parameters: Mapping[str, object]) -> bool:
+def archives_as_standby(parameters: Mapping[str, object]) -> bool:
     """Whether a server with these parameters archives as a standby too."""
     return str(parameters.get("archive_mode")).lower() == "always"
 
 
 def command_in(parameters: Mapping[str, object]) -> str:
     """The archive_command of a server that archives; empty otherwise."""
-    on = always(parameters) or parse_bool(parameters.get("archive_mode"))
+    on = archives_as_standby(parameters) or parse_bool(parameters.get("archive_mode"))
     return str(parameters.get("archive_command") or "") if on else ""
 
 
 def run_command(instance: Instance, command: str, name: str) -> int:
     """Runs archive_command on a file of pg_wal as the server does, and returns its status. Raises ServerError."""
-    words = ["/bin/sh", "-c", with_names(command, path=f"pg_wal/{name}", name=name)]
-    until = instance.after(_ARCHIVE)
+    words = ["/bin/sh", "-c", expand_placeholders(command, path=f"pg_wal/{name}", name=name)]
+    until = instance.after(_COMMAND_TIMEOUT)
     return instance.run(words, until, cwd=instance.data_dir, own_locale=True, cancelled=instance.cancelled).status
 
 
-def _archived(instance: Instance, command: str, segment: str) -> bool:
+def _try_to_archive(instance: Instance, command: str, segment: str) -> bool:
     try:
         status = run_command(instance, command, segment)
     except ServerError as error:
@@ -83,7 +83,7 @@ def _archived(instance: Instance, command: str, segment: str) -> bool:
     return not status
 
 
-def with_names(command: str, *, path: str, name: str, **others: str) -> str:
+def expand_placeholders(command: str, *, path: str, name: str, **others: str) -> str:
     """archive_command or restore_command: %p is the path, %f the name, %% a percent sign. Source: PostgreSQL 15, 26.3.1."""
     values = {"%p": path, "%f": name, "%%": "%"} | {f"%{letter}": value for letter, value in others.items()}
     return re.sub("%.", lambda match: values.get(match[0], match[0]), command)

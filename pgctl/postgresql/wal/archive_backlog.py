@@ -56,12 +56,12 @@ def _file(data_dir: Path) -> Path:
     return data_dir / "pg_wal" / "pgctl.backlog.json"
 
 
-def mark(instance: Instance, name: str, state: str) -> Path:
+def status_file(instance: Instance, name: str, state: str) -> Path:
     """The file that says that a file of pg_wal is `ready` for the archiver, or `done`."""
     return instance.wal_dir / "archive_status" / f"{name}.{state}"
 
 
-def inherited(history: TimelineHistory, size: int) -> Iterator[str]:
+def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     """The complete segments of the ancestors in this history, newest first."""
     if size and (switches := timelines.in_order(history).switches):
         for number in range(switches[-1].lsn // size - 1, 0, -1):
@@ -74,14 +74,14 @@ def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
 
     A promotion begins a checkpoint, which on an idle server removes segments within milliseconds.
     """
-    if (history := timeline_history.of(instance, segments.newest_timeline(instance) or 1)) is not None:
+    if (history := timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1)) is not None:
         _hold(instance, TimelineHistory(timeline, (*history.switches, Switch(history.timeline, lsn))))
 
 
 def hold(instance: Instance, timeline: int) -> None:
     """Holds what the server has inherited by its promotion to `timeline`: nothing, if it turns out not to archive."""
-    archives = any(mark(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
-    history = timeline_history.of(instance, timeline) if archives else TimelineHistory(timeline)
+    archives = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
+    history = timeline_history.local_if_readable(instance, timeline) if archives else TimelineHistory(timeline)
     if history is not None:
         _hold(instance, history)
 
@@ -91,14 +91,14 @@ def _hold(instance: Instance, history: TimelineHistory) -> None:
     try:
         present, held, before = set(segments.names(instance)), list[str](), ""
         former = set(read(instance.data_dir).held)
-        for name in inherited(history, segments.size(instance)):
+        for name in inherited_segments(history, segments.size(instance)):
             if name not in present:
                 before = name
                 break
-            if name in former or not mark(instance, name, "ready").exists():
+            if name in former or not status_file(instance, name, "ready").exists():
                 held.append(name)
         write(instance.data_dir, Backlog(history.timeline, tuple(reversed(held)), before))
         for name in held:
-            files.remove_if_there(mark(instance, name, "done"))
+            files.remove_if_there(status_file(instance, name, "done"))
     except ServerError as error:
         log.warning("WAL that the former primary has not archived may never be: %s", error)

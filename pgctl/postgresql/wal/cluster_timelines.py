@@ -31,7 +31,7 @@ def unguarded(command: str) -> str:
     return command.removeprefix(_GUARD)
 
 
-def bring(instance: Instance, control: ControlData | None, known: KnownTimelines) -> None:
+def write_history_files(instance: Instance, control: ControlData | None, known: KnownTimelines) -> None:
     """Writes the history files from the local timeline up to the cluster's into pg_wal. Raises ServerError.
 
     It removes the files of later timelines, as an upstream sends the real ones again, but keeps one that a leader may have

@@ -23,9 +23,9 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
-_ASK_WITHIN = 10.0
+_ARCHIVE_TIMEOUT = 10.0
 """Seconds for the archive to say whether it has a file; PostgreSQL itself asks it for WAL next."""
-_ASKED = "pg_wal/pgctl_asked"
+_PROBE_FILE = "pg_wal/pgctl_asked"
 _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_command')"
 
 
@@ -40,8 +40,10 @@ def free_in_archive(instance: Instance, command: str, timeline: int, deadline: I
 
     The search ends if the archive does not answer in time. `command` is the restore_command; empty if there is no archive.
     """
-    until = Instant(min(deadline, instance.clock.now() + _ASK_WITHIN))
-    while command and instance.clock.now() < until and _archived(instance, command, f"{timeline:08X}.history", until):
+    until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
+    while (
+        command and instance.clock.now() < until and _may_be_in_archive(instance, command, f"{timeline:08X}.history", until)
+    ):
         timeline += 1
     return timeline
 
@@ -55,14 +57,16 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
     if names:
         with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
             mode, command = conn.row(_COMMANDS, None, deadline)
-    until = Instant(min(deadline, instance.clock.now() + _ASK_WITHIN))
-    return tuple(name for name in names if mode != "off" and command and not _archived(instance, command, name, until))
+    until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
+    return tuple(
+        name for name in names if mode != "off" and command and not _may_be_in_archive(instance, command, name, until)
+    )
 
 
-def _archived(instance: Instance, command: str, name: str, until: Instant) -> bool:
+def _may_be_in_archive(instance: Instance, command: str, name: str, until: Instant) -> bool:
     """Whether the archive has the file. True also if it does not answer in time, so that no real file is replaced."""
-    path = instance.data_dir / _ASKED
-    text = archive.with_names(cluster_timelines.unguarded(command), path=_ASKED, name=name, r="0" * 24)
+    path = instance.data_dir / _PROBE_FILE
+    text = archive.expand_placeholders(cluster_timelines.unguarded(command), path=_PROBE_FILE, name=name, r="0" * 24)
     try:
         done = instance.run(["/bin/sh", "-c", text], until, cwd=instance.data_dir)
         return done.ok and path.exists()

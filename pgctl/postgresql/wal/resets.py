@@ -47,7 +47,7 @@ _EVIDENCE = f"""SELECT encode(pg_read_binary_file('{NOTE}', 0, 1024, true), 'esc
 FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
 
 
-def note(instance: Instance) -> None:
+def record_position(instance: Instance) -> None:
     """Records the position of a reset, if the oldest segment here shows one. A failure is only logged."""
     try:
         if (position := _own_position(instance)) is not None:
@@ -56,7 +56,7 @@ def note(instance: Instance) -> None:
         log.info("could not record whether pg_resetwal has been run: %s", error)
 
 
-def mark(instance: Instance, *, held_back: bool) -> None:
+def set_held_back(instance: Instance, *, held_back: bool) -> None:
     """Creates or removes the file `HELD_BACK`. Raises ServerError."""
     if held_back:
         files.write_if_changed(instance.data_dir / HELD_BACK, "")
@@ -64,7 +64,7 @@ def mark(instance: Instance, *, held_back: bool) -> None:
         files.remove_if_there(instance.data_dir / HELD_BACK)
 
 
-def separates(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
+def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
     """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
     if control is None or control.redo_lsn is None:
         raise ServerError("the position of the last checkpoint here is not known")
@@ -75,7 +75,7 @@ def separates(instance: Instance, upstream: Upstream, control: ControlData | Non
     return not any(each.timeline >= control.last_timeline and each.reason.startswith(UPGRADED) for each in history.switches)
 
 
-def only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
+def was_reset_only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
     """Returns whether the last checkpoint here is that of a reset which `upstream` does not have. Raises ServerError.
 
     No standby can start from that checkpoint. After a later one, the records are compared as usual (`same_log`).

@@ -26,7 +26,7 @@ from pgctl.postgresql.wal import segments, timeline_history, waldump
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-_HEAD = 64
+_COMPARED_BYTES = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
 _PAGE, _PAGE_HEADER = 1024, 40
 """The smallest page of WAL, and the longest header before its first record."""
@@ -38,7 +38,7 @@ WHERE NOT pg_is_in_recovery()"""
 _RECORD = re.compile(r"rmgr: .* lsn: ([0-9A-F]+/[0-9A-F]+),")
 
 
-def parting(
+def find_divergence(
     instance: Instance,
     upstream: Upstream,
     theirs: TimelineHistory,
@@ -61,12 +61,16 @@ def parting(
     begin = own.switches[-1].lsn if own.switches else Lsn(0)
     known = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
-        if replayed is not None and timeline == theirs.timeline and _ahead(instance, upstream, timeline, replayed, deadline):
+        if (
+            replayed is not None
+            and timeline == theirs.timeline
+            and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
+        ):
             return Parting.UNSEEN
         record = known or _first_record(instance, timeline, begin, deadline)
         left = timelines.fork_point(theirs, timeline)
         shared = record is not None and (timeline == theirs.timeline or (left is not None and record < left))
-        if record is not None and shared and _differs(instance, upstream, timeline, record, deadline):
+        if record is not None and shared and _record_differs(instance, upstream, timeline, record, deadline):
             return Parting.UNSEEN
     return None
 
@@ -90,19 +94,19 @@ def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn
     )
 
 
-def _ahead(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
+def _is_ahead_of_primary(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
     """Whether `upstream` is a primary on this timeline, and its WAL ends before `replayed`. Raises ServerError."""
     rows = connection.ask(instance, upstream, _FLUSHED, None, deadline)
     return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < replayed for segment, flushed in rows)
 
 
-def _differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn, deadline: Instant) -> bool:
+def _record_differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn, deadline: Instant) -> bool:
     """Whether `upstream` has another record there; False where either has removed the segment. Raises ServerError."""
     if not (size := segments.size(instance)):
         return False
     name, offset, mine = segments.name_of(timeline, record, size), record % size, b""
     with suppress(OSError), (instance.wal_dir / name).open("rb") as file:
-        mine = os.pread(file.fileno(), _HEAD, offset)
+        mine = os.pread(file.fileno(), _COMPARED_BYTES, offset)
     if not mine:
         return False
     place = [f"pg_wal/{name}", offset, len(mine)]

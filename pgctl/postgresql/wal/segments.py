@@ -16,7 +16,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import timeline_history
 
 _NAME = re.compile(r"[0-9A-F]{24}")
-_IDS = 1 << 32
+_BYTES_PER_LOG_ID = 1 << 32
 
 
 def is_name(name: str) -> bool:
@@ -62,13 +62,13 @@ def name_of(timeline: int, lsn: Lsn, size: int) -> str:
 
 def suffix(lsn: Lsn, size: int) -> str:
     """The name of the segment with this position, without the timeline."""
-    number, in_each = lsn // size, _IDS // size
+    number, in_each = lsn // size, _BYTES_PER_LOG_ID // size
     return f"{number // in_each:08X}{number % in_each:08X}"
 
 
 def start_of(name: str, size: int) -> Lsn:
     """The position at which the segment of this name begins."""
-    return Lsn(int(name[8:16], 16) * _IDS + int(name[16:], 16) * size)
+    return Lsn(int(name[8:16], 16) * _BYTES_PER_LOG_ID + int(name[16:], 16) * size)
 
 
 def timelines_with(instance: Instance, ending: str = "") -> list[int]:
@@ -97,7 +97,7 @@ def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
     timelines = timelines_with(instance, suffix(Lsn(lsn - 1), length))
     for timeline in reversed(timelines):
         # pg_rewind may leave a segment of the timeline that it undid, but removes the history file.
-        history = timeline_history.of(instance, timeline)
+        history = timeline_history.local_if_readable(instance, timeline)
         if history is not None and history.switches and 0 < history.switches[-1].lsn < lsn:
             return timeline
     return min(timelines, default=None)
@@ -108,7 +108,7 @@ def timelines_within(instance: Instance, timeline: int, ending: str = "") -> lis
 
     `ending` is the suffix of that segment; the default is the segment in which `timeline` began.
     """
-    history, length = timeline_history.of(instance, timeline), size(instance)
+    history, length = timeline_history.local_if_readable(instance, timeline), size(instance)
     if history is None or not history.switches or not length:
         return []
     ends = [(switch.timeline, suffix(switch.lsn, length)) for switch in history.switches]

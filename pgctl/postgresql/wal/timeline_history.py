@@ -26,7 +26,7 @@ def written_at(instance: Instance, timeline: int) -> float | None:
     return None
 
 
-def of(instance: Instance, timeline: int) -> TimelineHistory | None:
+def local_if_readable(instance: Instance, timeline: int) -> TimelineHistory | None:
     """Reads the local history file; an unreadable one counts as missing. Timeline 1 has none, and no ancestors."""
     with suppress(ServerError):
         return TimelineHistory(1) if timeline == 1 else local(instance, timeline)

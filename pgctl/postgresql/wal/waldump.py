@@ -27,7 +27,7 @@ from pgctl.primitives.units import Instant
 _COMMITS = re.compile(r"\s*Transaction/COMMIT\S*\s+(\d+)\s")
 _TOTAL = re.compile(r"\s*Total\s+\d+\s+.*?(\d+)\s+\[100%\]\s*\Z")
 _RECORD = re.compile(r"rmgr: .* len \(rec/tot\): *\d+/ *(\d+), .* lsn: ([0-9A-F]+/[0-9A-F]+),")
-_ALIGNED = 8
+_ALIGNMENT = 8
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
 _PAGE_HEADER = 24
@@ -35,7 +35,7 @@ _PAGE_HEADER = 24
 _RECORD_HEADER = struct.Struct("=I4xQ")
 """The beginning of a record: its length, and the position of the record before. Source: xlogrecord.h, XLogRecord."""
 _SHORTEST_RECORD = 24
-_ADDRESS = 8
+_PAGE_ADDRESS_OFFSET = 8
 """Where a page's header has its address."""
 _PAGES_BEFORE = 16
 """Pages before the end from which pg_waldump starts: the last record may begin some pages earlier."""
@@ -71,13 +71,13 @@ def measure_own_branch(instance: Instance, stretch: Stretch, deadline: Instant) 
     unknown, and WAL also grows without commits.
     """
     done = dump(instance, stretch.timeline, stretch.begin, deadline, "--stats=record", until=stretch.end)
-    found = _parse(done.lines)
+    found = _parse_statistics(done.lines)
     if found is None:
         raise ServerError("could not count the WAL that only this server has", detail=done.quote)
     return found
 
 
-def _parse(lines: tuple[str, ...]) -> LostWal | None:
+def _parse_statistics(lines: tuple[str, ...]) -> LostWal | None:
     """The sums in the statistics. pg_waldump ends with an error where the WAL ends, after it has printed them."""
     commits = sum(int(match[1]) for line in lines if (match := _COMMITS.match(line)))
     total = next((match for line in lines if (match := _TOTAL.match(line))), None)
@@ -103,7 +103,7 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
 
 def end_of_record(begin: Lsn, length: int, segment: int, page: int) -> Lsn:
     """The position after a record, counting the page headers that interrupt it."""
-    at, left = begin, -(-length // _ALIGNED) * _ALIGNED
+    at, left = begin, -(-length // _ALIGNMENT) * _ALIGNMENT
     while left > (room := page - at % page):
         at, left = Lsn(at + room), left - room
         at = Lsn(at + (_SEGMENT_HEADER.size if at % segment == 0 else _PAGE_HEADER))
@@ -152,7 +152,7 @@ def _first_page(instance: Instance, name: str) -> _FirstPage | None:
     return _FirstPage(address, size, page) if size and page else None
 
 
-_last: list[tuple[bytes, WalEnd]] = []
+_cached_end: list[tuple[bytes, WalEnd]] = []
 """The last page that was read, and the end that it showed."""
 
 
@@ -170,7 +170,7 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
 
             def is_old(at: int) -> bool:
                 """Whether the page has the address of another position, as all pages after the end do."""
-                address = os.pread(file.fileno(), 8, at * page + _ADDRESS)
+                address = os.pread(file.fileno(), 8, at * page + _PAGE_ADDRESS_OFFSET)
                 return int.from_bytes(address, sys.byteorder) != begin + at * page
 
             fits = bisect_left(range(size // page), True, key=is_old)
@@ -178,13 +178,13 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
     except OSError:
         return None
     since, timeline = Lsn(begin + max(0, fits - _PAGES_BEFORE) * page), int(name[:8], 16)
-    for last, end in _last:
+    for last, end in _cached_end:
         if last == content and end.timeline == timeline:
             return end
     end = WalEnd(timeline, find_end(instance, timeline, since, deadline))
     if instance.clock.now() >= deadline:
         return UNKNOWN_END
-    _last[:] = [(content, end)]
+    _cached_end[:] = [(content, end)]
     return end
 
 

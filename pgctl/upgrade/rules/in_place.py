@@ -59,7 +59,7 @@ def general_blocker(view: ReadView, found: UpgradePlan) -> str | None:
     """What prevents an upgrade to another major version, live or in place."""
     if found.leader != view.me:
         return f"{view.me} is the leader now, not {found.leader}"
-    if remote_primary.section(view) is not None:
+    if remote_primary.standby_cluster(view) is not None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"

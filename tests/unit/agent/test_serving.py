@@ -127,4 +127,4 @@ def test_the_reported_downtime_covers_the_time_in_which_the_server_did_not_serve
     """Although it wrote WAL until it was killed."""
     fails = replace(primary(), probe=ProbeResult(FailedProbe(Cause.POSTMASTER, NOW - 40)))
     view = after(primary(), primary(), fails, fails, fails, ServerState(Phase.DOWN, wal_written_at=WALL - 1)).view
-    assert downtime.until(view, NOW + 2) == (2, 62)
+    assert downtime.ended_at(view, NOW + 2) == (2, 62)

@@ -22,7 +22,7 @@ def test_a_standby_leader_is_told_as_a_change_of_role_after_its_start():
     view = replace(view, memory=view.memory.put(Notified()))
     told = []
     for _ in range(3):
-        first = callbacks.first(view, "standby_leader")
+        first = callbacks.on_agent_start(view, "standby_leader")
         called, memory = callbacks.changes(view, view.memory, first)
         view, told = replace(view, memory=memory), [*told, *first, *called]
     assert told == [RunCallback("on_start", "standby_leader"), RunCallback("on_role_change", "standby_leader")]

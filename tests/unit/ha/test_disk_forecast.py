@@ -20,4 +20,4 @@ def test_the_growth_of_pg_wal_up_to_max_wal_size_is_no_trend(wal, minutes, fills
         server = replace(view.server, lsn=(48 + wal * minute) * MB, disk=DiskSpace(free, 20000 * MB, free, 20000 * MB))
         view = replace(view, now=60.0 * minute, server=server)
         view = replace(view, memory=view.memory.put(exhaustion.observe(view)))
-    assert (exhaustion.full_in(view, wal=False) is not None) is fills
+    assert (exhaustion.seconds_until_full(view, wal=False) is not None) is fills

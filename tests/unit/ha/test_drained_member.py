@@ -52,5 +52,5 @@ def test_a_standby_that_cascades_from_it_follows_the_leader_meanwhile(drained, f
     cascading = Member("c", state="running", tags=tags)
     cluster = CLUSTER._replace(members=(Member("a"), Member("b", state="running", drained=drained), cascading))
     view = view_of("c", cluster)
-    assert upstreams.target(replace(view, host=replace(view.host, tags=tags))).name == followed
-    assert wanted_slots.expected_active(view_of("a", cluster), cascading, leading=True) is drained
+    assert upstreams.member_to_follow(replace(view, host=replace(view.host, tags=tags))).name == followed
+    assert wanted_slots.should_stream_from_here(view_of("a", cluster), cascading, leading=True) is drained

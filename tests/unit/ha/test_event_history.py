@@ -266,7 +266,7 @@ def test_a_long_failure_is_cut() -> None:
     memory = begun(seen, "down.70", (StartJob(StartStandby()),), "because")
     job = JobState(StartStandby(), seen.now, True, False, "x" * 5000)
     (event,) = update_memory.update(replace(seen, memory=memory, job=job)).of(OwnEvents).recent_events
-    assert len(event.failed) == own_events.LONGEST
+    assert len(event.failed) == own_events.MAX_MESSAGE_LENGTH
 
 
 def test_an_order_that_could_not_be_honoured_is_told_with_its_reason() -> None:

@@ -89,16 +89,18 @@ def test_a_member_is_unbound_only_if_it_knows_that_no_promise_stands() -> None:
 
 def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others() -> None:
     cluster = "host c; cluster timeline 2 promoted b"
-    assert outdated_dcs.to_keep(seen(cluster, "server standby timeline 2")) == PROMOTION
-    assert outdated_dcs.to_keep(seen(cluster, "server standby timeline 1")) is None
-    assert outdated_dcs.to_keep(seen("cluster remote 10.9.9.9; server standby; promoted b timeline 2")) == History()
+    assert outdated_dcs.promotion_to_record(seen(cluster, "server standby timeline 2")) == PROMOTION
+    assert outdated_dcs.promotion_to_record(seen(cluster, "server standby timeline 1")) is None
+    assert (
+        outdated_dcs.promotion_to_record(seen("cluster remote 10.9.9.9; server standby; promoted b timeline 2")) == History()
+    )
     assert answer(seen(cluster, "server down; promoted b timeline 2")).last_promotion == PROMOTION
 
 
 def test_a_new_primary_keeps_its_promotion_before_the_dcs_shows_it() -> None:
     def kept(claimer: str) -> History | None:
         view = seen(f"host b; cluster timeline 1 claim {claimer}", "server primary timeline 2")
-        return outdated_dcs.to_keep(replace(view, server=replace(view.server, history=PROMOTION.line)))
+        return outdated_dcs.promotion_to_record(replace(view, server=replace(view.server, history=PROMOTION.line)))
 
     assert (kept("b").timeline, kept("b").lines[-1].leader) == (2, "b")
     assert kept("c") is None

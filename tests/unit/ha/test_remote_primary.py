@@ -14,10 +14,10 @@ def _view(server: str, cluster: str = "") -> View:
 
 
 def test_the_copy_beside_the_data_wins_over_the_first_settings() -> None:
-    assert remote_primary.document(_view("primary")) == {"ttl": 30}
-    assert remote_primary.document(_view("primary kept")) == {"pause": False}
+    assert remote_primary.initial_config(_view("primary")) == {"ttl": 30}
+    assert remote_primary.initial_config(_view("primary kept")) == {"pause": False}
 
 
 @pytest.mark.parametrize(("server", "kept"), [("primary", {}), ("standby", REMOTE)])
 def test_a_primary_does_not_become_a_standby_cluster_again(server: str, kept: dict[str, object]) -> None:
-    assert remote_primary.document(_view(f"{server} kept", "remote 10.9.9.9")) == {"pause": False, **kept}
+    assert remote_primary.initial_config(_view(f"{server} kept", "remote 10.9.9.9")) == {"pause": False, **kept}

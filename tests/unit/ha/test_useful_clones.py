@@ -35,7 +35,7 @@ def cloned(view):
 def test_after_a_reset_the_agent_leaves_the_choice_to_an_operator():
     view = after_reset()
     assert not (server.rebuild_allowed(view) or server.rewindable(view) or server.rewind_due(view))
-    for job in (data.rebuild_job(view), Rewind(source=upstreams.source(view))):
+    for job in (data.rebuild_job(view), Rewind(source=upstreams.clone_source(view))):
         assert "pg_resetwal" in irreversible.objection(view, StartJob(job))
     (published,) = (each for each in data.wait_for_operator(view).effects if isinstance(each, PublishMember))
     (problem,) = published.member.problems
@@ -61,18 +61,18 @@ def test_after_a_reset_a_requested_clone_sets_the_data_aside_unless_their_loss_i
     ([f"{TAGGED} replicatefrom d", "member d streams timeline 1 replicatefrom c"], "a"),
 ])  # fmt: skip
 def test_a_source_follows_the_leader(members, source):
-    assert upstreams.source(reader.read([*CLUSTER, *members])).name == source
+    assert upstreams.clone_source(reader.read([*CLUSTER, *members])).name == source
 
 
 def test_a_clone_that_has_not_helped_is_made_from_the_leader_and_then_ever_later():
     once = cloned(reader.read([*CLUSTER, TAGGED, "missing-wal 0000000000000005"]))
-    assert server.rebuild_allowed(once) and upstreams.source(once).name == "a"
+    assert server.rebuild_allowed(once) and upstreams.clone_source(once).name == "a"
     twice = cloned(once)
     assert "2 clones in a row have not helped" in server.rebuild_allowed.why_not(twice)
     assert server.rebuild_allowed(replace(twice, now=twice.now + 11))
     assert not server.rebuild_allowed(replace(cloned(twice), now=twice.now + 11))
     streams = observed(replace(twice, server=replace(twice.server, replication_state="streaming")))
-    assert server.rebuild_allowed(streams) and upstreams.source(streams).name == "c"
+    assert server.rebuild_allowed(streams) and upstreams.clone_source(streams).name == "c"
 
 
 def test_a_requested_clone_sets_aside_what_has_diverged_unless_it_was_restored_from_a_backup():

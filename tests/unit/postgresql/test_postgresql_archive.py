@@ -11,8 +11,8 @@ from pgctl.postgresql.wal import archive
 
 
 def test_archive_command_is_filled_in() -> None:
-    assert archive.with_names("get %f %p %r", path="x", name="1", r="0") == "get 1 x 0"
-    assert archive.with_names("cp %p /a/%f 100%% %r", path="pg_wal/1", name="1") == "cp pg_wal/1 /a/1 100% %r"
+    assert archive.expand_placeholders("get %f %p %r", path="x", name="1", r="0") == "get 1 x 0"
+    assert archive.expand_placeholders("cp %p /a/%f 100%% %r", path="pg_wal/1", name="1") == "cp pg_wal/1 /a/1 100% %r"
 
 
 def test_ready_wal_is_archived_until_the_first_failure(instance: Instance, tmp_path: Path) -> None:

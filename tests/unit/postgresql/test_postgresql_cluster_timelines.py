@@ -20,7 +20,7 @@ def wal(instance):
 
 def bring(instance, own, reached, line=LINE, newest=0):
     control = ControlData("shut down in recovery", "7", Lsn(reached), own)
-    cluster_timelines.bring(instance, control, KnownTimelines(line, newest or line.timeline))
+    cluster_timelines.write_history_files(instance, control, KnownTimelines(line, newest or line.timeline))
     return {path.name: path.read_text() for path in (instance.data_dir / "pg_wal").glob("*.history")}
 
 

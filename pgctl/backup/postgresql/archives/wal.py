@@ -47,7 +47,7 @@ class Fetcher:
         """
         instance, path = self.instance, self.file
         files.remove_if_there(path)
-        text = archive.with_names(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
+        text = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
         cwd = instance.data_dir if instance.data_dir.is_dir() else self.place
         try:
             done = instance.run(["/bin/sh", "-c", text], instance.after(_FETCH_WITHIN), cwd=cwd, own_locale=True,
