@@ -131,7 +131,7 @@ class Notifier:
     def _read_for_alert(self, members: Members) -> Reading:
         """Also renews etcd's members and this server's positions, which would cost too much in every poll."""
         published = self._services.published_state
-        published.renew_votes()
+        published.renew_dcs_poll()
         began = self._services.clock.now()
         server = published.last_view.server
         if api_status.answering(server) and not server.problem:

@@ -57,7 +57,7 @@ def task(services: SharedServices) -> Task:
     """Returns the task that records the end of a refusal."""
 
     def is_on_record(view: View) -> bool:
-        return view.cluster is not None and events.refusal(view.cluster.journal, view.me) is not None
+        return view.cluster is not None and events.refusal(view.cluster.event_history, view.me) is not None
 
     def end_refusal() -> None:
         if (cluster := services.published_state.last_cluster) is not None:
@@ -68,11 +68,11 @@ def task(services: SharedServices) -> Task:
 
 def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
     """Writes only news, and keeps one refusal of each member, because systemd starts a failing agent every second."""
-    journal = cluster.journal
-    last = events.refusal(journal, member)
-    if not journal.known or failure == (last.failed if last else ""):
+    event_history = cluster.event_history
+    last = events.refusal(event_history, member)
+    if not event_history.known or failure == (last.failed if last else ""):
         return
-    kept = (event for event in journal.events if not failure or (event.what, event.member) != ("agent", member))
+    kept = (event for event in event_history.events if not failure or (event.what, event.member) != ("agent", member))
     at = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
     written = events.trimmed([*kept, Event(at, "agent", member, failed=failure)])
-    store.write_journal(journal._replace(events=written), expect=cluster.revision("events"), budget=_WITHIN)
+    store.write_event_history(event_history._replace(events=written), expect=cluster.revision("events"), budget=_WITHIN)

@@ -37,7 +37,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-JOURNAL_WITHIN = 1.0
+EVENT_HISTORY_WITHIN = 1.0
 """Seconds that the event history may cost a cycle."""
 
 
@@ -56,7 +56,7 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
         case ClaimTimeline(claim, revision):
             return written(lambda: store.write_claim(claim, expect=revision, budget=budget))
         case WriteJournal():
-            return _write_journal(services, request, budget)
+            return _write_event_history(services, request, budget)
         case WriteInitialize(value, revision):
             return written(lambda: store.write_initialize(value, expect=revision, budget=budget))
         case DeleteInitialize(revision):
@@ -111,10 +111,12 @@ def _time_of_promotion(services: Services, timeline: int) -> str:
     return "" if began is None else datetime.fromtimestamp(began, UTC).isoformat()
 
 
-def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
+def _write_event_history(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
     """Writes the event history within a second. A failure is only logged, because that must never cut a cycle short."""
-    short = Seconds(min(budget, JOURNAL_WITHIN))
-    answer = written(lambda: services.store.write_journal(request.journal, expect=request.revision, budget=short))
+    short = Seconds(min(budget, EVENT_HISTORY_WITHIN))
+    answer = written(
+        lambda: services.store.write_event_history(request.event_history, expect=request.revision, budget=short)
+    )
     if answer.outcome is not EffectOutcome.APPLIED:
         log.info("the event history could not be written, and is tried again: %s", answer.reason)
     return Answer(reason=answer.reason)

@@ -83,7 +83,7 @@ def testers(cluster: Cluster) -> tuple[str, ...]:
     if len(membership.with_silent(cluster)) == 1:
         return tuple(member.name for member in cluster.members if membership.is_leading(member))
     standbys = (each.name for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
-    return tuple(name for name in standbys if not cluster.upgrade.apart(name))
+    return tuple(name for name in standbys if not cluster.upgrade.is_upgrade_subscriber(name))
 
 
 def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float) -> RepositoryState:

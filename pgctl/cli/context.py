@@ -211,22 +211,22 @@ class CommandContext:
         own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().ca_certificate
         return section.options if section is not None and own else None
 
-    def read_cluster(self, name: str | None = None, *, journal: bool = True) -> Cluster:
+    def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Reads the cluster as `read_keys` does. If a standby's key cannot say whether it streams, its upstream is asked."""
-        cluster = self.read_keys(name, journal=journal)
+        cluster = self.read_keys(name, event_history=event_history)
         upstreams = {each.tags.replicatefrom for each in cluster.members if membership.omits_stream(each)}
         if not upstreams:
             return cluster
         asked = [each for each in cluster.members if each.name in upstreams or each.name == cluster.leader_name]
         return pictures.draw(cluster, self.client.status(asked, budget=self.budget(1.0))).cluster
 
-    def read_keys(self, name: str | None = None, *, journal: bool = True) -> Cluster:
-        """Reads the cluster called `name`, else the configured one, from the DCS alone. `journal` includes its events.
+    def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
+        """Reads the cluster called `name`, else the configured one, from the DCS alone. `event_history` includes its events.
 
         Raises ConfigError, StoreUnreachable, and NoSuchCluster when nothing is stored under that name.
         """
         scope = self.scope(name)
-        cluster = self.store(scope).read(budget=self.budget(), journal=journal)
+        cluster = self.store(scope).read(budget=self.budget(), event_history=event_history)
         if not cluster.revisions:
             raise self._no_such_cluster(scope)
         return cluster

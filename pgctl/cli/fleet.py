@@ -42,7 +42,7 @@ class Unread(NamedTuple):
 
 
 def read(
-    context: CommandContext, patterns: Sequence[str], *, journal: bool = True, to_judge: bool = False
+    context: CommandContext, patterns: Sequence[str], *, event_history: bool = True, to_judge: bool = False
 ) -> Iterator[Entry | Unread]:
     """Yields the clusters whose names match a pattern, or all without one, sorted by name. Excluded ones are left out.
 
@@ -72,7 +72,7 @@ def read(
             elif to_judge and scope != scopes[0] and is_time_up(context):
                 yield Unread(scope, TIME_IS_UP)
             else:
-                cluster = ClusterStore(store, scope).cluster_in(snapshot, journal=journal)
+                cluster = ClusterStore(store, scope).cluster_in(snapshot, event_history=event_history)
                 yield Entry(cluster._replace(alarms=alarms), snapshot)
 
 

@@ -11,7 +11,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict.finding import Finding
 
 
-class Votes(Protocol):
+class EtcdHosts(Protocol):
     """The members of etcd on the cluster's hosts. `options` is the section `etcd3`."""
 
     def read(self, context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]: ...
@@ -20,8 +20,8 @@ class Votes(Protocol):
     def remove(self, context: CommandContext, options: Mapping[str, object], name: str) -> str | None: ...
 
 
-def votes() -> Votes:
-    return cast(Votes, features.load_setup("votes"))
+def etcd_hosts() -> EtcdHosts:
+    return cast(EtcdHosts, features.load_setup("etcd_hosts"))
 
 
 def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
@@ -40,4 +40,4 @@ def read_etcd_members(context: CommandContext) -> tuple[tuple[EtcdStatus, ...], 
         reading = context.relayed_store.poll_servers(context.budget())
         return reading.etcd_members, reading.etcd_age
     etcd = context.own_etcd
-    return votes().read(context, etcd) if etcd else (), 0.0
+    return etcd_hosts().read(context, etcd) if etcd else (), 0.0

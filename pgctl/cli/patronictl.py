@@ -52,10 +52,10 @@ class PatronictlContext(CommandContext):
         self._command, self._parameters = command, parameters
         return parameters
 
-    def read_keys(self, name: str | None = None, *, journal: bool = True) -> Cluster:
+    def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Lists and removes a cluster without keys as an empty one, so that a playbook can run twice."""
         try:
-            cluster = super().read_keys(name, journal=journal)
+            cluster = super().read_keys(name, event_history=event_history)
         except NoSuchCluster:
             if self._command not in (*_LISTS, "remove") or self._parameters.get("check"):
                 raise

@@ -63,7 +63,7 @@ def _means_member(context: CommandContext, word: str) -> bool:
     if not configured or word == configured:
         return False
     try:
-        context.read_cluster(word, journal=False)
+        context.read_cluster(word, event_history=False)
     except NoSuchCluster as error:
         try:
             known = sorted(registered(context.read_cluster(configured)))
@@ -94,7 +94,7 @@ def has_role(cluster: Cluster, member: Member, role: str) -> bool:
         case "standby-leader":
             return leads and member.role != Role.PRIMARY
         case "replica" | "standby":
-            return not leads and not cluster.upgrade.apart(member.name)
+            return not leads and not cluster.upgrade.is_upgrade_subscriber(member.name)
     return True
 
 

@@ -13,7 +13,7 @@ from pgctl.dcs import keys, namespace
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.features import backups
 from pgctl.model.features.backups import BackupState
 from pgctl.model.features.upgrade import UpgradePlan
@@ -59,18 +59,18 @@ class ClusterStore:
         self.notes: tuple[str, ...] = ()
         """One sentence for each error that the last reading found in the settings or another document."""
 
-    def read(self, *, budget: Seconds, journal: bool = True) -> Cluster:
+    def read(self, *, budget: Seconds, event_history: bool = True) -> Cluster:
         """Reads the cluster at one instant. A malformed document is read as far as possible, and is not an error.
 
-        With `journal` False the event history, the longest document, is omitted. Raises StoreUnreachable.
+        With `event_history` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
-        cluster = self.cluster_in(self._store.snapshot(budget=budget), journal=journal)
+        cluster = self.cluster_in(self._store.snapshot(budget=budget), event_history=event_history)
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
 
-    def cluster_in(self, snapshot: Snapshot, *, journal: bool = True) -> Cluster:
+    def cluster_in(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
         """Returns the cluster whose keys were read already, as `read` does."""
-        source, last = (dict(snapshot.items), journal), self._last_parsed
-        cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, journal=journal)
+        source, last = (dict(snapshot.items), event_history), self._last_parsed
+        cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, event_history=event_history)
         self._last_parsed = source, cluster
         self.revision = snapshot.revision
         return cluster._replace(pod_namespace=self._store.pod_namespace)
@@ -79,7 +79,7 @@ class ClusterStore:
         """See `Store.snapshot`. Unlike `read`, any thread may call it."""
         return self._store.snapshot(budget=budget)
 
-    def _parse(self, snapshot: Snapshot, *, journal: bool) -> Cluster:
+    def _parse(self, snapshot: Snapshot, *, event_history: bool) -> Cluster:
         """Returns the cluster in a snapshot, and notes its settings and errors."""
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
@@ -87,7 +87,7 @@ class ClusterStore:
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
-        cluster = build_cluster(self.scope, snapshot, self._settings, config, journal=journal)
+        cluster = build_cluster(self.scope, snapshot, self._settings, config, event_history=event_history)
         return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
@@ -160,9 +160,9 @@ class ClusterStore:
     def write_failsafe(self, members: Mapping[str, str], *, expect: Revision, budget: Seconds) -> WriteResult:
         return self._store.put(keys.FAILSAFE, cluster_documents.write_failsafe(members), expect=expect, budget=budget)
 
-    def write_journal(self, journal: Journal, *, expect: Revision, budget: Seconds) -> WriteResult:
+    def write_event_history(self, event_history: EventHistory, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the event history. It is compared, so that a replaced leader cannot overwrite the new leader's."""
-        return self._store.put(keys.EVENTS, events.write(journal), expect=expect, budget=budget)
+        return self._store.put(keys.EVENTS, events.write(event_history), expect=expect, budget=budget)
 
     def change_config(
         self, cluster: Cluster, wanted: Mapping[str, object], change: Change, *, budget: Seconds, by: str = ""
@@ -179,10 +179,12 @@ class ClusterStore:
             with suppress(PgctlError):  # the change stands, and the leader records it without its author
                 stored = cluster_documents.read_config(self.config_text(document)) or {}
                 author = by or self._author()
-                self._record(lambda journal: settings_events.recorded(journal, cluster, stored, at, author), deadline)
+                self._record(
+                    lambda event_history: settings_events.recorded(event_history, cluster, stored, at, author), deadline
+                )
         return outcome
 
-    def _record(self, change: Callable[[Journal], Journal], deadline: Instant) -> None:
+    def _record(self, change: Callable[[EventHistory], EventHistory], deadline: Instant) -> None:
         """Changes the event history, which the leader may be writing at the same time."""
         clock = self._store.clock
         while (left := deadline - clock.now()) > 0:
@@ -190,9 +192,11 @@ class ClusterStore:
             item = self._store.snapshot(budget=half).items.get(keys.EVENTS)
             if item is None:
                 return
-            journal = events.read(item.value)
-            wanted = change(journal)
-            if wanted == journal or isinstance(self.write_journal(wanted, expect=item.revision, budget=half), Applied):
+            event_history = events.read(item.value)
+            wanted = change(event_history)
+            if wanted == event_history or isinstance(
+                self.write_event_history(wanted, expect=item.revision, budget=half), Applied
+            ):
                 return
             clock.sleep(_AGAIN)
 
@@ -267,7 +271,7 @@ class ClusterStore:
         if isinstance(outcome, Applied) and marks.keys() != cluster.drains.keys():
             event = Event(at, "undrain" if drain is None else "drain", target=name, by=by or self._author())
             with suppress(PgctlError):  # the change stands
-                self._record(lambda journal: events.added(journal, event), deadline)
+                self._record(lambda event_history: events.added(event_history, event), deadline)
         return outcome
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -302,7 +306,7 @@ class ClusterStore:
 
 
 def build_cluster(
-    scope: str, snapshot: Snapshot, settings: Settings, config: Mapping[str, object] | None, *, journal: bool = True
+    scope: str, snapshot: Snapshot, settings: Settings, config: Mapping[str, object] | None, *, event_history: bool = True
 ) -> Cluster:
     """Parses the documents of a snapshot. Pure."""
     items = snapshot.items
@@ -326,7 +330,7 @@ def build_cluster(
         timeline_claim=read(keys.PROMOTION, cluster_documents.read_timeline_claim, TimelineClaim()),
         history=read(keys.HISTORY, cluster_documents.read_history, History()),
         failsafe=read(keys.FAILSAFE, cluster_documents.read_failsafe, None),
-        journal=read(keys.EVENTS, events.read, Journal()) if journal else Journal(),
+        event_history=read(keys.EVENTS, events.read, EventHistory()) if event_history else EventHistory(),
         upgrade=read(keys.UPGRADE, cluster_documents.read_upgrade, UpgradePlan()),
         backup=read(keys.BACKUP, backups.read, BackupState()),
         drains=read(keys.DRAINS, drains.read, {}),
@@ -345,7 +349,7 @@ def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] 
     if snapshot.denied:
         raise StoreUnreachable(f"the DCS does not let this login read {', '.join(sorted(snapshot.denied))}")
     return tuple(
-        ClusterStore(store, scope).cluster_in(Snapshot(items, snapshot.revision), journal=False)
+        ClusterStore(store, scope).cluster_in(Snapshot(items, snapshot.revision), event_history=False)
         for scope, items in sorted(namespace.split(snapshot.items).items())
     )
 

@@ -91,7 +91,7 @@ def _read_cluster_and_server(view: View) -> _Reading:
     last_read = cluster if isinstance(cluster, Cluster) else view.last_read
     return replace(
         view,
-        host=view.host.reached_at(server.port).holding(server.restored_to).with_drain(last_read),
+        host=view.host.with_port(server.port).with_recovery_tags(server.restored_to).with_drain(last_read),
         server=server,
         cluster=cluster if isinstance(cluster, Cluster) else None,
         dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",

@@ -232,7 +232,7 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
     since = datetime.fromtimestamp(pair.term.since, UTC)
     losses = [
         (event.lost.commits or 0, event.lost.size, str(event.lost), event.member)
-        for event in cluster.journal.events
+        for event in cluster.event_history.events
         if event.what == "reinitialize" and event.lost is not None and (json_values.timestamp(event.at)[0] or since) > since
     ]
     if not losses:

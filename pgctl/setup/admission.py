@@ -148,7 +148,7 @@ class Admission:
             next((each for each in tokens if each.secret == secret), None), mark, self._clock.wall()
         ):
             raise RequestRefused(why)
-        cluster = self._store.read(budget=_STORE_WITHIN, journal=False)
+        cluster = self._store.read(budget=_STORE_WITHIN, event_history=False)
         needs = needs_in(text, layout_of(own))
         proxy = cluster.settings.proxy
         parameters = {
@@ -180,7 +180,7 @@ class Admission:
             raise RequestRefused(why)
         if abs(apart := request.time - now) > _CLOCKS_APART:
             raise RequestRefused(_clocks(request.name, apart))
-        cluster = self._store.read(budget=_STORE_WITHIN, journal=False)
+        cluster = self._store.read(budget=_STORE_WITHIN, event_history=False)
         if token is None or token.used_by:
             return
         if cluster.member(request.name) is not None:

@@ -359,7 +359,7 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
 
 def _events(reading: Reading) -> tuple[Event, ...]:
     """Returns the event history as it was last read."""
-    return reading.known.journal.events if reading.known else ()
+    return reading.known.event_history.events if reading.known else ()
 
 
 def _last_failover(reading: Reading) -> Event | None:
@@ -383,7 +383,7 @@ def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str
     if verdict.level is Level.HEALTHY:
         # The recovery stays unreported, so that it gets an alert of its own once it has lasted.
         record = record._replace(level=reported.level, findings=reported.findings)
-    description = event_text.of_failover(reading.known.journal, failover) if reading.known else ""
+    description = event_text.of_failover(reading.known.event_history, failover) if reading.known else ""
     text = _with_restart_notice(_text(verdict, me, description), reported, reading.scope)
     return Alert("failover", reading.scope, text, record)
 

@@ -235,7 +235,11 @@ def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None)
 
 
 def _is_primary(cluster: Cluster, answer: PeerStatus) -> bool:
-    return answer.role == Role.PRIMARY and answer.state == State.RUNNING and not cluster.upgrade.apart(answer.name)
+    return (
+        answer.role == Role.PRIMARY
+        and answer.state == State.RUNNING
+        and not cluster.upgrade.is_upgrade_subscriber(answer.name)
+    )
 
 
 def _serves(status: PeerStatus) -> bool:
@@ -283,14 +287,14 @@ def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
-        if name in troubled or cluster.upgrade.apart(name) or not reading.statuses[name].answered:
+        if name in troubled or cluster.upgrade.is_upgrade_subscriber(name) or not reading.statuses[name].answered:
             continue
         yield Finding(f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.explanation(name), name)
 
 
 def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.settings.pause:
-        last = next((event for event in reversed(cluster.journal.events) if event.what == "pause"), None)
+        last = next((event for event in reversed(cluster.event_history.events) if event.what == "pause"), None)
         since = (
             f"since {last.at}{f', by {last.by}' if last.by else ''}" if last else "the event history does not say since when"
         )

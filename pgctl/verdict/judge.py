@@ -340,7 +340,7 @@ def last_change(cluster: Cluster) -> Event | None:
     event, the last promotion in `/history` is returned.
     """
     change: Event | None = None
-    for event in sorted(cluster.journal.events, key=lambda event: event.at):
+    for event in sorted(cluster.event_history.events, key=lambda event: event.at):
         same_leader = change is not None and _new_leader(event) == _new_leader(change)
         only_reclaimed = event.what == "lead" and same_leader
         if event.what in events.LEADER_CHANGES and not event.failed and not only_reclaimed:

@@ -92,7 +92,7 @@ def primaries(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
     names = [each.name for each in reading.answers if each.role == Role.PRIMARY and each.state == State.RUNNING]
     plan = reading.known.upgrade if reading.known else UpgradePlan()
-    names = [name for name in names if not plan.apart(name)]
+    names = [name for name in names if not plan.is_upgrade_subscriber(name)]
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
         yield Finding(
@@ -237,7 +237,7 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
     plan = reading.cluster.upgrade if reading.cluster else UpgradePlan()
 
     def version(answer: PeerStatus) -> str:
-        meant = plan.apart(answer.name)
+        meant = plan.is_upgrade_subscriber(answer.name)
         return show_version(answer.version) if answer.version and not meant else ""
 
     return _apart(reading, "servers", version, f"{_INSTALL} run `{reading.update_of_servers()}`")

@@ -21,9 +21,9 @@ def without(reading: Reading, *names: str) -> Observation:
         return not_checked(dcs.unknown) if dcs.unknown else HOLDS
     if shortfall := reading.quorum_without(*names):
         return fails(shortfall)
-    if reading.quorum_without(*names, *reading.votes_in_doubt):
+    if reading.quorum_without(*names, *reading.dcs_hosts_in_doubt):
         doubt = dcs.having(Health.IN_DOUBT)[0].why
-        return unknown(f"it needs {dcs.product} on {' and '.join(reading.votes_in_doubt)}, and {doubt}")
+        return unknown(f"it needs {dcs.product} on {' and '.join(reading.dcs_hosts_in_doubt)}, and {doubt}")
     down = dcs.having(Health.DOWN)
     if len(dcs.servers) - len(down) < dcs.quorum:
         return unknown(f"too few members of {dcs.product} answer for a quorum")
@@ -43,7 +43,7 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
     elif dcs.servers and dcs.having(Health.UNCHECKED) == dcs.servers:
         yield dcs.product, f"{len(dcs.servers)} {'member' if len(dcs.servers) == 1 else 'members'}, health not checked"
     elif dcs.servers:
-        age = f", {show_duration(reading.votes_age)} ago" if reading.votes_age > CURRENT else ""
+        age = f", {show_duration(reading.dcs_poll_age)} ago" if reading.dcs_poll_age > CURRENT else ""
         remarks = (("unknown", dcs.having(Health.IN_DOUBT)), ("not checked", dcs.having(Health.UNCHECKED)))
         rest = "".join(f"; {word} on {', '.join(each.place for each in servers)}" for word, servers in remarks if servers)
         yield dcs.product, f"{len(dcs.having(Health.UP))} of {len(dcs.servers)} members{age}{rest}"
@@ -72,19 +72,24 @@ def how_to_regain(reading: Reading) -> str:
 
 
 def lost_etcd_members(reading: Reading) -> Iterator[Finding]:
-    for vote in reading.votes:
-        if vote.problem:
-            gone = reading.command("forget", vote.name)
+    for status in reading.etcd_members:
+        if status.problem:
+            gone = reading.command("forget", status.name)
             remedy = (
-                f"on the host of {vote.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk is full. "
-                f"If the host is permanently lost, run `{gone}`"
+                f"on the host of {status.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk "
+                f"is full. If the host is permanently lost, run `{gone}`"
             )
-            yield Finding(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
+            yield Finding(
+                f"etcd on {status.name} is unreachable",
+                f"{status.url}: {status.problem}",
+                remedy,
+                status.name,
+            )
 
 
 def few_etcd_members(reading: Reading) -> Iterator[Finding]:
     """Checks that etcd can keep a quorum. Another check warns of a cluster with only one member."""
-    have = {vote.name for vote in reading.votes}
+    have = {status.name for status in reading.etcd_members}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
     print_line = "run `pgctl token new` here, and the line that it prints on"
     if len(have) == 1 and others:
@@ -96,10 +101,9 @@ def few_etcd_members(reading: Reading) -> Iterator[Finding]:
 
 
 def full_etcd(reading: Reading) -> Iterator[Finding]:
-    if largest(reading.votes) > _MUCH_ETCD:
-        evidence = (
-            f"its database has {show_bytes(largest(reading.votes))}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
-        )
+    size = largest(reading.etcd_members)
+    if size > _MUCH_ETCD:
+        evidence = f"its database has {show_bytes(size)}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
         remedy = (
             "run `etcdctl defrag` on one host after another. "
             "Take the values for --endpoints, --cacert, --cert and --key from /etc/pgctl/etcd.conf"

@@ -97,7 +97,7 @@ class Reading:
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
     host: LocalAgent | None = None
-    votes: tuple[EtcdStatus, ...] = ()
+    etcd_members: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if `pgctl setup` runs it on the cluster's own hosts."""
     listening: frozenset[str] = frozenset()
     """The agents of these members do not answer, and their servers do."""
@@ -105,12 +105,12 @@ class Reading:
     """The cluster as it was last known, while the DCS does not answer."""
     own_etcd: bool = False
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
-    votes_age: float = 0.0
-    """`votes` or `dcs` were polled so many seconds ago."""
+    dcs_poll_age: float = 0.0
+    """`etcd_members` or `dcs` were polled so many seconds ago."""
     failover_delay: FailoverDelay | None = None
     """Only `pgctl doctor` asks the DCS for it."""
     dcs: DcsServers = NOT_REPLICATED
-    """The servers of the DCS, or why they are unknown, if there are no `votes`."""
+    """The servers of the DCS, or why they are unknown, if there are no `etcd_members`."""
 
     @cached_property
     def picture(self) -> Picture:
@@ -188,8 +188,8 @@ class Reading:
     @cached_property
     def dcs_servers(self) -> DcsServers:
         """The servers of the DCS, whoever runs it. An earlier poll does not vouch for a host that is silent now."""
-        dcs = DcsServers("etcd", tuple(map(_as_server, self.votes))) if self.votes else self.dcs
-        if self.votes_age <= CURRENT:
+        dcs = DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs
+        if self.dcs_poll_age <= CURRENT:
             return dcs
         silent = (each.name for each in self.picture.members.values() if each.source is Source.NONE)
         lost = {name for name in silent if name not in self.by_name or not self.by_name[name].unserved}
@@ -202,7 +202,7 @@ class Reading:
         return dcs._replace(servers=tuple(doubted))
 
     @property
-    def votes_in_doubt(self) -> tuple[str, ...]:
+    def dcs_hosts_in_doubt(self) -> tuple[str, ...]:
         """The hosts of the DCS's servers that may have been lost just now."""
         return tuple(server.place for server in self.dcs_servers.having(Health.IN_DOUBT))
 
@@ -214,7 +214,7 @@ class Reading:
     def refusal(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
         answers = name in self.by_name and self.by_name[name].answered
-        event = events.refusal(self.known.journal, name) if self.known and not answers else None
+        event = events.refusal(self.known.event_history, name) if self.known and not answers else None
         if event is None:
             return None
         at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
@@ -267,6 +267,12 @@ class Reading:
         return shlex.join(("pgctl", name, self.scope, *words))
 
 
-def _as_server(vote: EtcdStatus) -> DcsServer:
+def _as_server(etcd_member: EtcdStatus) -> DcsServer:
     """`pgctl setup` names each member of etcd after its host's member."""
-    return DcsServer(vote.name, vote.url, Health.DOWN if vote.problem else Health.UP, vote.problem, members=(vote.name,))
+    return DcsServer(
+        etcd_member.name,
+        etcd_member.url,
+        Health.DOWN if etcd_member.problem else Health.UP,
+        etcd_member.problem,
+        members=(etcd_member.name,),
+    )

@@ -22,7 +22,7 @@ from pgctl.verdict.judge import Level
 from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading
 
-VOTES_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
+ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
 
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
@@ -34,9 +34,11 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    shortfall = reading.quorum_without(name, *reading.votes_in_doubt, *cluster.drains)
+    shortfall = reading.quorum_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains)
     if name == cluster.leader_name:
-        failover = failover_forecast.failover(replace(reading, votes=(), dcs=NOT_REPLICATED))  # the quorum is `shortfall`
+        failover = failover_forecast.failover(
+            replace(reading, etcd_members=(), dcs=NOT_REPLICATED)
+        )  # the quorum is `shortfall`
         role = _of_leader(reading, cluster, failover)
     else:
         role = _of_standby(reading, cluster, name)
@@ -63,7 +65,7 @@ def drain_blockers(reading: Reading, name: str) -> tuple[str, ...]:
 
 
 def _of_drain(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
-    if cluster.upgrade.open or cluster.upgrade.apart(name):
+    if cluster.upgrade.open or cluster.upgrade.is_upgrade_subscriber(name):
         yield "a major upgrade is not finished"
     if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
         yield f"a {conflict}"

@@ -38,12 +38,12 @@ def losses(reading: Reading) -> tuple[SiteLoss, ...]:
     leader = reading.statuses.get(cluster.leader_name or "")
     if leader is None or not leader.reachable:
         return ()
-    hosts = {*(member.name for member in cluster.members), *(vote.name for vote in reading.votes)}
+    hosts = {*(member.name for member in cluster.members), *(etcd_member.name for etcd_member in reading.etcd_members)}
     names = sorted({site for host, site in site_of.items() if host in hosts})
     if unplaced := _without_site(reading, cluster, site_of):
         text = f"it is unknown whether the cluster survives its loss, because no site is known for {', '.join(unplaced)}"
         return tuple(SiteLoss(site, None, False, text) for site in names)
-    if doubtful := sorted({*reading.in_doubt, *reading.votes_in_doubt}):
+    if doubtful := sorted({*reading.in_doubt, *reading.dcs_hosts_in_doubt}):
         text = f"it is unknown whether the cluster survives its loss, because of no answer from {', '.join(doubtful)}"
         return tuple(SiteLoss(site, None, False, text) for site in names)
     return tuple(_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in names)
@@ -52,8 +52,8 @@ def losses(reading: Reading) -> tuple[SiteLoss, ...]:
 def _without_site(reading: Reading, cluster: Cluster, site_of: Mapping[str, str]) -> list[str]:
     """Returns the hosts that count for the cluster now, and could be in any site."""
     members = {str(member.name) for member in cluster.members}
-    etcd_members = {vote.name for vote in reading.votes if not vote.problem}
-    return sorted((members | etcd_members) - site_of.keys())
+    etcd_hosts = {etcd_member.name for etcd_member in reading.etcd_members if not etcd_member.problem}
+    return sorted((members | etcd_hosts) - site_of.keys())
 
 
 def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> SiteLoss:
@@ -77,14 +77,14 @@ def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> Site
     if obstacles:
         return SiteLoss(site, False, False, f"the cluster does not survive its loss: {', and '.join(obstacles)}")
     # The sites of all servers of a DCS are known only if it is the etcd that `pgctl setup` runs.
-    condition = "" if reading.votes else " if the DCS keeps its quorum"
+    condition = "" if reading.etcd_members else " if the DCS keeps its quorum"
     return SiteLoss(site, True, lossless, f"the cluster survives its loss{condition}: {result}")
 
 
 def _of_etcd(reading: Reading, lost: Set[str]) -> Iterator[str]:
-    left = sum(not vote.problem and vote.name not in lost for vote in reading.votes)
-    if reading.votes and left <= len(reading.votes) // 2:
-        yield f"etcd would have no quorum with {left} of its {len(reading.votes)} members"
+    left = sum(not etcd_member.problem and etcd_member.name not in lost for etcd_member in reading.etcd_members)
+    if reading.etcd_members and left <= len(reading.etcd_members) // 2:
+        yield f"etcd would have no quorum with {left} of its {len(reading.etcd_members)} members"
     elif shortfall := reading.quorum_without(*lost):  # servers of another DCS may run on the members' hosts
         yield shortfall
 

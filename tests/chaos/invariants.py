@@ -130,7 +130,7 @@ def true_downtime(
     fault on its member, such as a frozen agent or a hanging disk.
     """
     reports = [
-        (at + (event.waited.least if event.waited else 0), event, event.refused)
+        (at + (event.waited.min_s if event.waited else 0), event, event.refused)
         for at, event in events
         if event.refused is not None
     ]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import psycopg2
 import pytest
 
-from pgctl.model.event_history.events import Event, Refused
+from pgctl.model.event_history.events import Event, WriteDowntime
 from tests.chaos import invariants, status
 from tests.chaos.clients import Outage
 from tests.chaos.invariants import Taken, Watch
@@ -123,7 +123,7 @@ def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
         Outage(100.0 - measured, 99.9, 100.0),
         *(Outage(100 + n / 10, 100 + n / 10, 100.1 + n / 10) for n in range(99)),
     ]
-    events = [(at, Event("", "failover", "b", refused=Refused(*reported)))]
+    events = [(at, Event("", "failover", "b", refused=WriteDowntime(*reported)))]
     return [violation.void for violation in invariants.true_downtime(events, outages, taken, stalls)]
 
 

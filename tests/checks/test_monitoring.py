@@ -27,7 +27,7 @@ PANELS = [(panel["title"], target["expr"]) for panel in DASHBOARD["panels"] for 
 @pytest.mark.parametrize(("place", "expression"), [*((rule["alert"], rule["expr"]) for rule in RULES), *PANELS])
 def test_each_metric_is_there(place, expression):
     named = set(re.findall(r"\b(?:patroni|pgctl)_\w+", expression))
-    with_etcd = replace(snapshot(standby(), cluster()), votes=(EtcdStatus("a", ""),))
+    with_etcd = replace(snapshot(standby(), cluster()), etcd_members=(EtcdStatus("a", ""),))
     there = set(re.findall(r"^\w+", metrics.render(with_etcd, Instant(NOW)), re.MULTILINE))
     assert named and named <= there
 

@@ -9,7 +9,7 @@ from pgctl.config.sections import RestSection
 from pgctl.config.units import Unit
 from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
-from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.event_history.events import Event, EventHistory, Reported
 from pgctl.model.features.backups import BackupState, RepositoryState, Run
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import BackendCrashes, PendingParameter, Role
@@ -39,7 +39,7 @@ HOSTS = {name: f"192.0.2.{place}" for place, name in enumerate(NAMES, 1)}
 
 
 def cluster(leader="db1", names=NAMES, **changes) -> Cluster:
-    return site.cluster(*names, leader=leader, **{"journal": Journal(), **changes})
+    return site.cluster(*names, leader=leader, **{"event_history": EventHistory(), **changes})
 
 
 def read(stored=None, *, own=None, body=None, lost=(), **fields) -> Reading:
@@ -94,7 +94,7 @@ def consul(*names, lost="") -> Reading:
 
 def etcd(*names, lost="", size=0) -> Reading:
     members = (EtcdStatus(name, f"https://{HOSTS[name]}:2379", "timed out" * (name == lost), size=size) for name in names)
-    return read(votes=tuple(members))
+    return read(etcd_members=tuple(members))
 
 
 def without_dcs(**body) -> Reading:
@@ -153,7 +153,7 @@ _PAGE = [{"path": "base/5/16384", "block": 7}]
 _CRASHES = BackendCrashes(2, NOW.timestamp())
 _SUBSCRIPTION = {"db1": {"async_subscriptions": [{"database": "shop", "name": "orders"}]}}
 _NO_PASSWORD = 'FATAL: password authentication failed for user "replicator"'
-_PAUSED = Journal((Event("2030-01-31T09:00:00+00:00", "pause", by="alice@db1"),))
+_PAUSED = EventHistory((Event("2030-01-31T09:00:00+00:00", "pause", by="alice@db1"),))
 _PENDING = (PendingParameter("max_connections", "100", "200"),)
 _HALF_A_MINUTE_AHEAD = f"{NOW + timedelta(seconds=30):%a, %d %b %Y %H:%M:%S} GMT"
 
@@ -164,7 +164,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "split-brain": (read(body={"db2": {"role": "primary"}}),),
     "leader": (
         answering("db1", dcs_unseen_for=14.0, report=MemberReport(cluster_unlocked=True)),
-        read(cluster(leader=None, names=NAMES[1:], journal=Journal(reported=Reported("db1")))),
+        read(cluster(leader=None, names=NAMES[1:], event_history=EventHistory(reported=Reported("db1")))),
         read(member("db1", state="stopped"), body={"db1": {"state": "stopped"}}),
     ),
     "probe": (
@@ -254,7 +254,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "configuration": (host(faults=(Problem("restapi.certfile", "cannot be read"),)),),
     "certificate": (host(certificates=(Certificate("restapi.certfile", "/etc/pgctl/host.crt", NOW + timedelta(days=9)),)),),
-    "maintenance": (read(cluster(settings=Settings(pause=True), journal=_PAUSED)),),
+    "maintenance": (read(cluster(settings=Settings(pause=True), event_history=_PAUSED)),),
     "drain": (read(cluster(drains={"db3": Drain("root@db1", NOW.timestamp() - 7200, NOW.timestamp() - 3600, True)})),),
     "unfit": (read(body={"db3": {"watchdog_failed": True}}),),
     "database": (trial("db3", "database", "shop", "FATAL: database locale is incompatible with operating system"),),
@@ -288,12 +288,19 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "standby-cluster": (paired(streams=False),),
     "notify": (on("db1", alerts={"failure": "the webhook answered 404"}),),
     "open-api": (read(member("db1", warnings=(RestSection(listen_host="192.0.2.1").warning,))),),
-    "upgrade": (read(cluster(upgrade=UpgradePlan(17, LIVE, Step.FOLLOWING, "db1", first="db3", former=15))),),
+    "upgrade": (read(cluster(upgrade=UpgradePlan(17, LIVE, Step.FOLLOWING, "db1", new_primary="db3", former=15))),),
     "way-back": (
         read(
             cluster(
                 upgrade=UpgradePlan(
-                    17, LIVE, Step.DONE, "db3", fault="a table was changed", first="db1", former=15, back="db3"
+                    17,
+                    LIVE,
+                    Step.DONE,
+                    "db3",
+                    fault="a table was changed",
+                    new_primary="db1",
+                    former=15,
+                    rollback_member="db3",
                 )
             )
         ),

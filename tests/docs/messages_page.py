@@ -6,7 +6,7 @@ from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.cli.output.messages import wrap_line
 from pgctl.model.event_history import event_text, leader_change
-from pgctl.model.event_history.events import BY_AGENT_EXIT, Event, Journal, LostWal, Refused
+from pgctl.model.event_history.events import BY_AGENT_EXIT, Event, EventHistory, LostWal, WriteDowntime
 from pgctl.verdict import checks, judge
 from pgctl.verdict.finding import Finding
 from tests.docs.finding_examples import EXAMPLES
@@ -35,19 +35,19 @@ def stops(what, *rules) -> list[Event]:
     return [event(what, rule=rule, why=details.get(rule, "")) for rule in rules]
 
 
-_PAUSE = Refused(0.7, 0.7)
+_PAUSE = WriteDowntime(0.7, 0.7)
 EVENTS = (
     event("bootstrap", timeline=1),
     event("recorded", target="db1", timeline=3),
     new_leader("switchover", refused=_PAUSE, by=_ALICE),
     new_leader("switchover", refused=_PAUSE, by=BY_AGENT_EXIT),
-    new_leader("failover", cause=leader_change.probably_lost("db1"), refused=Refused(7.8, 8.0), synchronous=True),
-    new_leader("failover", cause="db1's server had crashed", refused=Refused(15, None)),
-    new_leader("failover", refused=Refused(8.2, 9.1), lost=LostWal(17802, 3)),
-    new_leader("failover", refused=Refused(40, 41), lost=LostWal(120, 0), by=_ALICE),
+    new_leader("failover", cause=leader_change.probably_lost("db1"), refused=WriteDowntime(7.8, 8.0), synchronous=True),
+    new_leader("failover", cause="db1's server had crashed", refused=WriteDowntime(15, None)),
+    new_leader("failover", refused=WriteDowntime(8.2, 9.1), lost=LostWal(17802, 3)),
+    new_leader("failover", refused=WriteDowntime(40, 41), lost=LostWal(120, 0), by=_ALICE),
     new_leader("failover", refused=_PAUSE, restored_to=_TARGET, by=_ALICE),
-    event("promotion", target="db1", timeline=4, refused=Refused(12, 13)),
-    new_leader("promotion", rule="race.35", refused=Refused(12, 13)),
+    event("promotion", target="db1", timeline=4, refused=WriteDowntime(12, 13)),
+    new_leader("promotion", rule="race.35", refused=WriteDowntime(12, 13)),
     new_leader("promotion", noticed=True),
     new_leader("lead"),
     event("lead", target="db1", rule="lead.10"),
@@ -82,7 +82,7 @@ EVENTS = (
         why="db2 did not get the last of the WAL from db1 in time, so db1 stays the primary",
     ),
     event("timeline", timeline=4, why="as the remote primary has moved to it"),
-    event("start", rule="lame.90", crashed=True, refused=Refused(0.4, 0.7)),
+    event("start", rule="lame.90", crashed=True, refused=WriteDowntime(0.4, 0.7)),
     *(event("start", "db3", rule=rule) for rule in ("cut.16", "down.70", "down.55", "down.67", "cut.50", "restored.70")),
     event("start", "db3", failed="the port 5432 is in use  hint: Stop the program that uses it."),
     *stops("stop", "lead.28", "lead.30", "follow.15", "lame.03", "shutdown"),
@@ -136,7 +136,7 @@ Each check is listed with its [impact](monitoring.md#the-verdict), the most urge
 def page() -> str:
     """Returns the text of the page."""
     lines = [GENERATED, "", _INTRODUCTION]
-    lines += [f"| `{each.what}` | {event_text.describe(Journal(), each)} |" for each in EVENTS]
+    lines += [f"| `{each.what}` | {event_text.describe(EventHistory(), each)} |" for each in EVENTS]
     lines.append(_FINDINGS)
     for check in check_ids():
         blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.lines_of(each)) for each in findings(check))

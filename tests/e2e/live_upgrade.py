@@ -34,4 +34,4 @@ def begin(cluster: Cluster, to: int, *more: str) -> "subprocess.Popen[str]":
 def first(cluster: Cluster) -> str:
     found = cluster.read()
     assert found is not None
-    return found.upgrade.first
+    return found.upgrade.new_primary

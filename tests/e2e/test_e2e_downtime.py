@@ -47,7 +47,7 @@ def reported(cluster: Cluster, fault: Callable[[], object]) -> Event:
     found = since(begun)
     assert max(outage.end - outage.begin for outage in pulse.outages()) > AWAY / 2
     assert list(invariants.true_downtime(found, pulse.outages(), (), ())) == []
-    assert found[-1][1].refused.most is not None
+    assert found[-1][1].refused.max_s is not None
     note(f"reported: {found[-1][1].refused}", writer)
     return found[-1][1]
 
@@ -106,7 +106,7 @@ def test_after_two_power_cuts_with_no_commit_between(build: Build) -> None:
     cluster.wait("the event", lambda: bool(starts()), 120)
     event = starts()[-1]
     since_commit = datetime.fromisoformat(event.at).timestamp() - begun
-    assert event.refused.most is None or event.refused.most >= since_commit + MAX_UNNOTICED_STALL - 1
+    assert event.refused.max_s is None or event.refused.max_s >= since_commit + MAX_UNNOTICED_STALL - 1
 
 
 def test_after_a_switchover_that_failed(build: Build) -> None:
@@ -121,7 +121,7 @@ def test_after_a_switchover_that_failed(build: Build) -> None:
         event = reported(cluster, switch)
     finally:
         send_all(receivers, signal.SIGCONT)
-    assert event.what == "start" and event.refused.least == event.refused.most
+    assert event.what == "start" and event.refused.min_s == event.refused.max_s
 
 
 def test_it_is_exact_after_the_leaders_agent_was_stopped(build: Build) -> None:
@@ -130,6 +130,6 @@ def test_it_is_exact_after_the_leaders_agent_was_stopped(build: Build) -> None:
 
     def exact() -> bool:
         shown = history(cluster)
-        return any(each.what == "switchover" and each.refused.least == each.refused.most for each in shown)
+        return any(each.what == "switchover" and each.refused.min_s == each.refused.max_s for each in shown)
 
     cluster.wait("the switchover has its exact downtime", exact)

@@ -54,4 +54,4 @@ def test_a_switchover_works_while_only_the_leader_lacks_the_dcs(linked):
     assert "`pgctl switchover" in status.stdout
     assert cluster.wait_leader() == candidate
     assert detector.overlaps == () and writer.lost() == ()
-    assert "failover" not in {event.what for event in cluster.read().journal.events}
+    assert "failover" not in {event.what for event in cluster.read().event_history.events}

@@ -143,7 +143,7 @@ def plan_of(cluster: Cluster) -> UpgradePlan:
 
 def disturb(cluster: Cluster, application: Application, drawn: Round) -> None:
     plan = plan_of(cluster)
-    victim = getattr(plan, drawn.victim, "") or min(set(cluster.names) - {plan.leader, plan.first})
+    victim = getattr(plan, drawn.victim, "") or min(set(cluster.names) - {plan.leader, plan.new_primary})
     match drawn.event:
         case "cancel" | "switchover":
             words = ("upgrade", "--cancel") if drawn.event == "cancel" else ("switchover", "--force")
@@ -166,7 +166,7 @@ def settled(cluster: Cluster) -> bool:
     if now is None or now.upgrade.open or not membership.complete(now, set(cluster.names) - {now.upgrade.keeper}):
         return False
     if now.upgrade.keeper:  # any other leader is about to give the rollback up
-        return now.leader_name == now.upgrade.first
+        return now.leader_name == now.upgrade.new_primary
     with suppress(psycopg2.Error):
         return not left_over(cluster)
     return False
@@ -236,7 +236,7 @@ def test_upgrades_that_are_disturbed_at_random(
                     words = ("--to", str(to))
                 elif plan_of(cluster).keeper and drawn.event != "migration":
                     words = ("--back",)
-                    cluster.wait("it follows", lambda: plan_of(made).back_step != "", LIMIT)  # noqa: B023
+                    cluster.wait("it follows", lambda: plan_of(made).rollback_step != "", LIMIT)  # noqa: B023
                 else:
                     done = cluster.pgctl("upgrade", "--finish", timeout=LIMIT)
                     cluster.wait("the cluster has settled", lambda: settled(made), LIMIT)  # noqa: B023

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from pgctl.model.documents import cluster_documents
 from pgctl.model.documents import tags as tags_documents
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, Journal, Refused, Reported
+from pgctl.model.event_history.events import Event, EventHistory, Reported, WriteDowntime
 from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.model.members.identity import ClusterId
 from pgctl.model.members.member import (
@@ -144,7 +144,7 @@ def test_failsafe_reads_back(failsafe: dict[str, str]) -> None:
 
 
 REFUSED = st.builds(
-    lambda least, more: Refused(least, None if more is None else least + more),
+    lambda least, more: WriteDowntime(least, None if more is None else least + more),
     st.floats(0, 1e6),
     st.none() | st.floats(0, 1e6),
 )
@@ -168,8 +168,8 @@ EVENTS = st.builds(
 SEEN = st.builds(Reported, WORDS, st.integers(0, 2**32 - 1), st.booleans(), WORDS, st.dictionaries(NAMES, WORDS))
 
 
-@given(st.builds(Journal, st.lists(EVENTS).map(tuple), SEEN, st.just(True)))
-def test_the_journal_reads_back(journal: Journal) -> None:
+@given(st.builds(EventHistory, st.lists(EVENTS).map(tuple), SEEN, st.just(True)))
+def test_the_journal_reads_back(journal: EventHistory) -> None:
     assert events.read(events.write(journal)) == journal
 
 

@@ -253,7 +253,7 @@ def read(lines: list[str]) -> View:
     peers = tuple(draft.peers) if draft.peers is not None else None
     if draft.cluster is not None and draft.memory.of(Vacancy).known_members == ():
         draft.memory = draft.memory.put(draft.memory.of(Vacancy)._replace(known_members=draft.cluster.members))
-    host = draft.host.holding(draft.server.restored_to)
+    host = draft.host.with_recovery_tags(draft.server.restored_to)
     view = View(NOW, WALL, host, draft.server, draft.cluster, "" if draft.cluster else "no answer", peers)
     return replace(
         view,
@@ -676,7 +676,9 @@ def upgrade(draft: Draft, words: Words) -> None:
     step = Step(words.first().replace("-", " "))
     leader, new = words.value("by") or draft.host.name, "" if step in (Step.ORDERED, Step.PUBLISHED) else UPGRADED
     fault, first = "it broke" if step is Step.GIVEN_UP or words.flag("fault") else "", words.value("first")
-    plan = UpgradePlan(17, LIVE if first else IN_PLACE, step, leader, old=IDENTIFIER, new=new, fault=fault, first=first)
+    plan = UpgradePlan(
+        17, LIVE if first else IN_PLACE, step, leader, old=IDENTIFIER, new=new, fault=fault, new_primary=first
+    )
     copies, copied = (tuple(filter(None, words.value(name).split(","))) for name in ("copies", "copied"))
     plan = plan._replace(copies=copies, copied=copied, timeline=words.number("timeline") or 0)
     claimed = words.flag("claimed")
@@ -684,7 +686,7 @@ def upgrade(draft: Draft, words: Words) -> None:
         plan = plan._replace(format=FORMAT, former=15)
     if keeper := words.value("keeper"):
         how = Step.FOLLOWING if words.flag("follows") else Step.GIVEN_UP if words.flag("ended") else ""
-        plan = plan._replace(former=15, back=keeper, back_step=how)
+        plan = plan._replace(former=15, rollback_member=keeper, rollback_step=how)
         plan = plan.turned(step) if words.flag("returns") else plan
     plan = plan.fallen_back(kind, "it was lost") if (kind := words.value("fallback")) else plan
     draft.cluster = draft.cluster._replace(

@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import serving
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.server.serving import Cause, FailedProbe, ProbeResult
 
 NOW, WALL = 1000.0, 1_700_000_000.0
@@ -40,7 +40,7 @@ def gave_way(draft, words):
     words.used |= set(range(len(words.words)))
     times = (datetime.fromtimestamp(WALL - int(ago), UTC).isoformat() for ago in words.words)
     events = tuple(Event(at, "demotion", "b", rule=serving.GIVES_WAY) for at in times)
-    draft.cluster = draft.cluster._replace(journal=Journal(events))
+    draft.cluster = draft.cluster._replace(event_history=EventHistory(events))
 
 
 READERS = {"fails": fails, "fails-on": fails_on, "gave-way": gave_way}

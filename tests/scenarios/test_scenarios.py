@@ -13,7 +13,7 @@ from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs
 from pgctl.ha.types.view import Decision, JobState, ReinitRequest
 from pgctl.model.event_history import event_text, leader_change
-from pgctl.model.event_history.events import STOPS, Journal
+from pgctl.model.event_history.events import STOPS, EventHistory
 from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan
 from pgctl.model.wal import lsns
 from tests.scenarios import play, reader
@@ -193,7 +193,7 @@ def test_no_event_is_shown_with_the_sentence_of_its_rule() -> None:
         own = decision.memory.of(OwnEvents)
         begun = (*own.recent_events, *([own.open_event.event] if own.open_event else []))
         for event in (each for each in begun if each.rule == decision.rule):
-            text = event_text.describe(Journal(), event)
+            text = event_text.describe(EventHistory(), event)
             assert event.what in event_text.WORDINGS
             assert decision.sentence not in text and decision.rule not in text, text
             assert event.what not in STOPS or event.rule in leader_change.STOP_REASONS, event

@@ -21,7 +21,7 @@ from pgctl.config.sections import CtlConfiguration, CtlSection, StoreSection
 from pgctl.dcs.store import Store
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
-from pgctl.setup.cli import votes
+from pgctl.setup.cli import etcd_hosts
 from pgctl.verdict import alerts
 from tests.sim import still_world
 from tests.sim.network import OPERATOR
@@ -99,7 +99,7 @@ def _run(still: StillWorld, name: str, command: click.Command, **parameters: obj
     output = io.StringIO()
     output.isatty = lambda: name == LIST_FOR_PEOPLE
     still.answered.clear()
-    etcd = patch.multiple(votes, read=lambda *_: still_world.poll_etcd(still.world).members, learners=lambda *_: {})
+    etcd = patch.multiple(etcd_hosts, read=lambda *_: still_world.poll_etcd(still.world).members, learners=lambda *_: {})
     with redirect_stdout(output), redirect_stderr(output), etcd:
         try:
             code = command.callback.__wrapped__(context, **parameters)

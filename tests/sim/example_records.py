@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.model.event_history import events as journal
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.stored.sync import SyncState
 from tests.sim import checkers
 from tests.sim.checkers import Result
@@ -32,7 +32,7 @@ A_LEADS = (KeySet(0.5, "a", "primary"), WritesBegan(1, "a", "made", ()))
 A_ENDS = (WritesEnded(5, "a", "crashed"), KeySet(5.5, None))
 B_TAKES, B_OPENS = KeySet(5.6, "b", "standby"), WritesBegan(6, "b", "promoted", (1,), 2)
 FAILOVER = (*A_LEADS, *A_ENDS, B_TAKES, B_OPENS)
-TOLD = Journal((journal.Event("t", "failover", "b", "a", "b", 2),), journal.Reported("b", 2), True)
+TOLD = EventHistory((journal.Event("t", "failover", "b", "a", "b", 2),), journal.Reported("b", 2), True)
 AB, BA = SyncState("a", ("b",), 0), SyncState("b", ("a",), 0)
 
 
@@ -40,8 +40,8 @@ def record(*events: Event, log: tuple[int, ...] = (1, 2), holder: str = "b", pha
     """a wrote record 1 at 2 s and 2 at 4 s; at the end b accepts writes and has `log`, a follows."""
     a = FinalServer("a", phase, True, False, log, (("b", len(log)),))
     b = FinalServer("b", "primary", False, True, log, (("a", len(log)),))
-    written = TOLD if holder == "b" else Journal((), journal.Reported(holder), True)
-    end = End(99, holder, (a, b), sync=BA, journal=written)
+    written = TOLD if holder == "b" else EventHistory((), journal.Reported(holder), True)
+    end = End(99, holder, (a, b), sync=BA, event_history=written)
     return Record(sorted(events, key=lambda event: event.at), [(2, 1, "a"), (4, 2, "a")], frozenset({"c"}), end)
 
 

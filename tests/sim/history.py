@@ -240,6 +240,6 @@ def _end(world: World, admin: ClusterStore, settled: float = 0.0) -> End:
     )  # fmt: skip
     return End(world.now, cluster.leader_name, servers, cluster.known_identifier, cluster.sync,
                cluster.failover_request is not None,
-               settled, cluster.settings.ttl, cluster.journal,
+               settled, cluster.settings.ttl, cluster.event_history,
                REMOTE if cluster.settings.standby_cluster else None,
                cluster.upgrade.step if cluster.upgrade.open else "")  # fmt: skip

@@ -182,7 +182,7 @@ class Operator:
         cluster = self._admin.read(budget=SOON)
         found = cluster.upgrade
         if found.keeper and found.step == Step.DONE:
-            given_up = found._replace(back_step=Step.GIVEN_UP, fault="")
+            given_up = found._replace(rollback_step=Step.GIVEN_UP, fault="")
             self._admin.write_upgrade(given_up, expect=cluster.revision("upgrade"), budget=SOON)
         self._world.at(3.0, self.finish_upgrades)
 

@@ -34,7 +34,7 @@ class Reachability:
     def look(self) -> None:
         world = self._world
         if self._admin.revision != world.shared_store.revision or self._cluster.config is None:
-            self._cluster = self._admin.read(budget=Seconds(1), journal=False)
+            self._cluster = self._admin.read(budget=Seconds(1), event_history=False)
         self._note_lost_quorum()
         present = [node for node in world.nodes.values() if not _absent(node)]
         sound = all(map(self._sound, present)) and all(_linked(*pair) for pair in combinations(present, 2))

@@ -6,7 +6,7 @@ Instants are the world's true time in seconds; positions are counts of log recor
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History
 from tests.sim.modes import Mode
@@ -289,7 +289,7 @@ class End:
     request_open: bool = False
     settled: float = 0.0
     ttl: float = 30.0
-    journal: Journal = Journal()
+    event_history: EventHistory = EventHistory()
     remote: str | None = None
     """Whom a standby cluster's leader is to stream from; None when it is none, or none any more."""
     upgrade: str = ""
@@ -411,7 +411,7 @@ class Record:
     register_service: bool = False
     commits: dict[int, tuple[float, str]] = field(default_factory=dict)
     """Each commit's record, acknowledged or not → when and where it was written."""
-    journals: list[tuple[float, Journal, History]] = field(default_factory=list)
+    journals: list[tuple[float, EventHistory, History]] = field(default_factory=list)
     """Each version of the event history, with the time at which it was written and `/history` then."""
 
     @property

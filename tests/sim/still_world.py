@@ -168,7 +168,7 @@ class StillWorld:
         published.renew_observations = lambda: None
         published.collected = Observations()  # a simulated server has nothing that a trial would find
         published.collected.put("trials", Part(MemberReport(failed_trials=())))
-        published.renew_votes = lambda: _publish(published, node, poll_etcd(self.world))
+        published.renew_dcs_poll = lambda: _publish(published, node, poll_etcd(self.world))
         _publish(published, node, self._polled_etcd)
         if node.name in self.place.patroni_members:  # Patroni queries its server for each answer
             probed = node.server.look(self.world.replication.senders(node.server))
@@ -180,9 +180,9 @@ class StillWorld:
 
 
 def _publish(published: Any, node: Any, poll: EtcdPoll) -> None:
-    published.votes = poll.members
+    published.etcd_members = poll.members
     published.dcs = NOT_REPLICATED
-    published.votes_at = node.clock.now() - (node.world.now - poll.at)
+    published.dcs_polled_at = node.clock.now() - (node.world.now - poll.at)
 
 
 def _positions(node: Any, budget: float) -> Positions:

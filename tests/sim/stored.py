@@ -34,7 +34,7 @@ def latest_timeline(shared_store: SharedStore) -> int:
     return 1 if text is None else cluster_documents.read_history(text).timeline
 
 
-def histories(shared_store: SharedStore) -> tuple[events.Journal, History]:
+def histories(shared_store: SharedStore) -> tuple[events.EventHistory, History]:
     journal = events.read(_text(shared_store, keys.EVENTS) or "")
     return journal, cluster_documents.read_history(_text(shared_store, keys.HISTORY) or "")
 

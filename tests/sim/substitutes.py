@@ -24,7 +24,7 @@ from pgctl.agent.workers import host_watch, prewarm, prober
 from pgctl.dcs import retry
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives import http_connection, resolver, threads
-from pgctl.setup.cli import votes
+from pgctl.setup.cli import etcd_hosts
 from pgctl.upgrade.agent import jobs as upgrade_jobs
 from tests.sim import fence_model, fleet_model, local_server, network, scheduler, still_world, task_model, upgrade_model
 from tests.sim.record_agents import UnexpectedError
@@ -70,8 +70,8 @@ def _poll_etcd(*_: object) -> tuple[EtcdStatus, ...]:
 
 SUBSTITUTES = (
     (resolver, "addresses", _resolve),
-    (votes, "read", _poll_etcd),
-    (votes, "learners", lambda *_: {}),
+    (etcd_hosts, "read", _poll_etcd),
+    (etcd_hosts, "learners", lambda *_: {}),
     (http_connection.Exchange, "finish", _refuse_real_request),
     *_of_threads(),
     *(

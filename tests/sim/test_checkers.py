@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.model.event_history import events as journal
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.stored.sync import SyncState
 from tests.sim import checkers
 from tests.sim.checkers import Result
@@ -266,21 +266,21 @@ def test_every_mode_has_invariants_of_its_safety_and_its_life(mode: Mode) -> Non
 @pytest.mark.parametrize(
     "untrue",
     [
-        Journal(),
-        Journal(TOLD.events, journal.Reported("a", 2), True),
-        Journal((*TOLD.events, journal.Event("u", "failover", "b", "a", "b", 2)), TOLD.reported, True),
-        Journal(TOLD.events * 2, TOLD.reported, True),
+        EventHistory(),
+        EventHistory(TOLD.events, journal.Reported("a", 2), True),
+        EventHistory((*TOLD.events, journal.Event("u", "failover", "b", "a", "b", 2)), TOLD.reported, True),
+        EventHistory(TOLD.events * 2, TOLD.reported, True),
     ],
 )
-def test_a_journal_that_misses_or_repeats_is_found(untrue: Journal) -> None:
-    assert broken(ended(journal=untrue)) == {"journal tells each event once"}
+def test_a_journal_that_misses_or_repeats_is_found(untrue: EventHistory) -> None:
+    assert broken(ended(event_history=untrue)) == {"journal tells each event once"}
 
 
 def test_a_deed_that_failed_and_what_came_of_it_all_the_same_are_two_things() -> None:
     """START=9864781 MODE=standby: a server was promoted, and crashed before its agent saw it."""
     (event,) = TOLD.events
     failed = event._replace(failed="the server was not promoted")
-    assert not broken(ended(journal=Journal((event, failed), TOLD.reported, True)))
+    assert not broken(ended(event_history=EventHistory((event, failed), TOLD.reported, True)))
 
 
 def test_in_a_standby_cluster_nobody_accepts_writes_but_by_an_order() -> None:

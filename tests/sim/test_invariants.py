@@ -4,9 +4,10 @@ from collections import defaultdict
 from dataclasses import replace
 
 import pytest
+from tests.sim.checks.event_history import EPOCH
 
 from pgctl.model.event_history import events as journal
-from pgctl.model.event_history.events import Journal, Refused
+from pgctl.model.event_history.events import EventHistory, WriteDowntime
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal.history import History
 from tests.sim import example_agent_records as agents
@@ -14,7 +15,6 @@ from tests.sim import example_procedure_records
 from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
-from tests.sim.checks.journal import EPOCH
 from tests.sim.example_records import A_LEADS, FAILOVER, ended, in_mode, record, results
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
@@ -52,7 +52,7 @@ def also(found: Record, *events: Event) -> Record:
 def telling(*acts: Event, **fields: object) -> Record:
     """A failover whose event has these fields."""
     event = journal.Event(journal.stamp(EPOCH + 6), "failover", "b", "a", "b", 2)._replace(**fields)
-    return replace(record(*FAILOVER, *acts), journals=[(7, Journal((event,)), History())])
+    return replace(record(*FAILOVER, *acts), journals=[(7, EventHistory((event,)), History())])
 
 
 def counterexamples() -> dict[str, list[Record]]:
@@ -110,10 +110,10 @@ OTHERS = {
     "WAL kept for every member": ended(slots=()),
     "unused slots dropped": also(ended(slots=((STRAY, 2),)), SlotChanged(8, "a", STRAY, True)),
     "request carried out once": record(*FAILOVER, *(HandedOver(at, "a", request_revision=7) for at in (5.2, 5.3))),
-    "journal tells each event once": ended(journal=Journal()),
+    "journal tells each event once": ended(event_history=EventHistory()),
     "events happened as told": telling(timeline=3),
     "told causes are true": telling(cause="a was lost"),
-    "told downtimes are true": telling(refused=Refused(0.1, 0.1)),
+    "told downtimes are true": telling(refused=WriteDowntime(0.1, 0.1)),
     "told losses are true": telling(synchronous=True),
     "a plain fault is explained": replace(
         telling(ActBegan(4, "lose host", "a", 9)), acknowledged=[(-2, 1, "a"), (4, 2, "a")]

@@ -61,7 +61,7 @@ _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
-_VOTES_WITHIN = 2.5
+_ETCD_POLL_WITHIN = 2.5
 """Seconds for a poll of etcd's members, of which one may be lost."""
 _CATALOGS_WITHIN = 0.25
 _TRIALS_WITHIN = Seconds(4.5)
@@ -210,7 +210,7 @@ class RequestHandler:
         if request.endpoint == schema.DCS and request.method in schema.READS:
             if requester.dcs_snapshot is not None and "etcd" in request.query:
                 with suppress(Refused):  # the answer then has the last poll, with its age
-                    yield from self._in("etcd", self._published_state.renew_votes, _VOTES_WITHIN)
+                    yield from self._in("etcd", self._published_state.renew_dcs_poll, _ETCD_POLL_WITHIN)
             return (yield from self._in("documents", partial(self._relay, requester.dcs_snapshot)))
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
@@ -221,7 +221,7 @@ class RequestHandler:
             yield from self._await_primary()
         if request.endpoint == schema.OVERVIEW:
             with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
-                yield from self._in("etcd", self._published_state.renew_votes, _CATALOGS_WITHIN)
+                yield from self._in("etcd", self._published_state.renew_dcs_poll, _CATALOGS_WITHIN)
         if request.asks_members:
             request = yield from self._in("members", partial(self._with_members, request, requester))
         if request.is_health_check or request.endpoint == schema.STATUS:
@@ -249,7 +249,7 @@ class RequestHandler:
         state = self._published_state.read()
         alarms = state.cluster.alarms if state.cluster else ()
         reading = RelayedReading(
-            state.scope, snapshot, alarms, state.votes, self.clock.now() - state.votes_at, dcs=state.dcs
+            state.scope, snapshot, alarms, state.etcd_members, self.clock.now() - state.dcs_polled_at, dcs=state.dcs
         )
         return Reply(200, relay.write(reading), JSON)
 

@@ -175,14 +175,15 @@ def _drain(snapshot: AgentSnapshot) -> Sample:
 
 def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
     """Samples about etcd, if it runs on the cluster's own hosts."""
-    votes = snapshot.votes
+    etcd_members = snapshot.etcd_members
+    silent = sum(bool(each.problem) for each in etcd_members)
     return [
-        Sample("pgctl_etcd_votes", "Hosts with a vote in etcd", len(votes)),
-        Sample("pgctl_etcd_votes_silent", "Those of them that do not answer", sum(bool(vote.problem) for vote in votes)),
-        Sample("pgctl_etcd_size_bytes", "Size of etcd's database", largest(votes)),
+        Sample("pgctl_etcd_votes", "Hosts with a vote in etcd", len(etcd_members)),
+        Sample("pgctl_etcd_votes_silent", "Those of them that do not answer", silent),
+        Sample("pgctl_etcd_size_bytes", "Size of etcd's database", largest(etcd_members)),
         Sample("pgctl_etcd_info", "1; the label has the versions of etcd", 1,
-               labels={"version": ",".join(sorted({vote.version for vote in votes if vote.version}))}),
-    ] if votes else []  # fmt: skip
+               labels={"version": ",".join(sorted({each.version for each in etcd_members if each.version}))}),
+    ] if etcd_members else []  # fmt: skip
 
 
 def _verdict(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:

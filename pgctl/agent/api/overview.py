@@ -64,7 +64,7 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, 
     """What this member knows of the cluster, as input for the verdict."""
     view, cluster = snapshot.view, snapshot.cluster
     if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):  # Patroni records none
-        cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported(former)))
+        cluster = cluster._replace(event_history=cluster.event_history._replace(reported=Reported(former)))
     answers = tuple(all_statuses(snapshot, heard, now, current=current).values())
     date = datetime.fromtimestamp(wall, UTC)
     found = Reading(
@@ -74,10 +74,10 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, 
         None,
         answers,
         None,
-        snapshot.votes,
+        snapshot.etcd_members,
         heard.listening,
-        votes_age=now - snapshot.votes_at,
-        dcs=NOT_REPLICATED if snapshot.votes else snapshot.dcs,
+        dcs_poll_age=now - snapshot.dcs_polled_at,
+        dcs=NOT_REPLICATED if snapshot.etcd_members else snapshot.dcs,
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return found
@@ -86,7 +86,13 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, *, 
     outage = others and all(each.dcs_unseen_for > late and each.report.cluster_unlocked for each in others)
     error = StoreUnreachable(f"{'the members' if outage else view.me} cannot read the DCS", detail=view.dcs_problem)
     return replace(
-        found, cluster=None, last=cluster, store_error=error, votes=(), dcs=NOT_REPLICATED, own_etcd=bool(snapshot.votes)
+        found,
+        cluster=None,
+        last=cluster,
+        store_error=error,
+        etcd_members=(),
+        dcs=NOT_REPLICATED,
+        own_etcd=bool(snapshot.etcd_members),
     )
 
 
@@ -131,19 +137,22 @@ def overview(
         "store_read": known.cluster is not None,
         "own": {key: explained[key] for key in _OWN},
     }
-    if snapshot.votes:
-        document["votes"] = {"text": describe(snapshot.votes), "each": [vote._asdict() for vote in snapshot.votes]}
+    if snapshot.etcd_members:
+        document["votes"] = {
+            "text": describe(snapshot.etcd_members),
+            "each": [etcd_member._asdict() for etcd_member in snapshot.etcd_members],
+        }
     if cluster is None:
         return document
     picture = known.picture
-    members = tuple(restarts.without_futile(cluster, member) for member in picture.cluster.members)
+    members = tuple(restarts.without_useless_restart(cluster, member) for member in picture.cluster.members)
     stored = documents.cluster(picture.cluster._replace(members=members))
     document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
     document["last_change"] = (
-        event_text.document(cluster.journal, change) if (change := judge.last_change(cluster)) else None
+        event_text.document(cluster.event_history, change) if (change := judge.last_change(cluster)) else None
     )
     document["takeover"] = _takeover(cluster, heard, known, now)
     listed = {str(each["name"]): each for each in _mappings(stored["members"])}
@@ -205,7 +214,7 @@ def _silence(known: Reading, heard: Heard, name: str, now: Instant) -> Document:
     if name in heard.seen_lost:
         return {"silent_s": round(seconds)}
     cluster = known.picture.cluster
-    of_member = (event for event in reversed(cluster.journal.events) if event.member == name)
+    of_member = (event for event in reversed(cluster.event_history.events) if event.member == name)
     last = next((event for event in of_member if event.what in ("joined", "gone")), None)
     is_gone = last is not None and last.what == "gone" and cluster.member(name) is None
     if last is not None and is_gone and (gone_at := json_values.timestamp(last.at)[0]):

@@ -260,7 +260,8 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     schema.CLUSTER: overview.cluster_document,
     schema.HISTORY: lambda cluster: json_values.load(cluster_documents.write_history(cluster.history)),
     schema.EVENTS: lambda cluster: [
-        event_text.document(cluster.journal, event) for event in sorted(cluster.journal.events, key=lambda event: event.at)
+        event_text.document(cluster.event_history, event)
+        for event in sorted(cluster.event_history.events, key=lambda event: event.at)
     ],
     schema.CONFIG: lambda cluster: None if cluster.config is None else secret_settings.for_accounts(cluster.config),
 }

@@ -60,7 +60,7 @@ def answering(server: ServerState) -> bool:
 def apart(view: View) -> bool:
     """Whether the server here only follows one of another major version, by what the DCS said last."""
     cluster = view.last_read
-    return cluster is not None and cluster.upgrade.apart(view.me)
+    return cluster is not None and cluster.upgrade.is_upgrade_subscriber(view.me)
 
 
 def role(snapshot: AgentSnapshot, now: Instant) -> str:

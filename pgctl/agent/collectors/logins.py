@@ -93,7 +93,7 @@ class Logins(Collector):
 def _possible_upstreams(view: View) -> list[Member]:
     """Returns the leader and the members that could replace it. One that an upgrade or a recovery sets apart has none."""
     cluster = view.last_read
-    if cluster is None or cluster.upgrade.apart(view.me) or view.server.restored_to:
+    if cluster is None or cluster.upgrade.is_upgrade_subscriber(view.me) or view.server.restored_to:
         return []
     others = (member for member in cluster.members if member.name != view.me)
     members = [member for member in others if member.name == cluster.leader_name or not member.tags.nofailover]

@@ -427,7 +427,7 @@ class CommandExecutor:
 def _only_subscribes(view: View) -> str | None:
     """Why this member refuses to restart or reinitialize while its server follows another major version; else None."""
     plan = view.last_read.upgrade if view.last_read is not None else None
-    if plan is None or not plan.apart(view.me):
+    if plan is None or not plan.is_upgrade_subscriber(view.me):
         return None
     after = "`pgctl upgrade --finish` makes it a standby" if plan.keeper else "wait for the end of the upgrade"
     return f"its server only follows another major version: {after}"

@@ -51,7 +51,7 @@ def unmet(restart: ScheduledRestart, view: View) -> str | None:
         return f"the server's version is not below {restart.postgres_version}"
     if restart.restart_pending and not server.pending_restart:
         return "no restart is pending" if server.queried else "the server cannot be asked whether a restart is pending"
-    if restart.restart_pending and restarts.in_vain(server.pending_restart):
+    if restart.restart_pending and restarts.are_all_blocked(server.pending_restart):
         return "the lowered limits wait for the primary's"
     return None
 

@@ -40,8 +40,8 @@ class AgentSnapshot:
     read of the DCS, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
     was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
     a standby's recent lag, oldest first, and `leader_position_at` how far the leader was at an earlier moment. `writable_at`
-    is the last cycle that found a working primary. `votes` are etcd's, if it runs on the cluster's own hosts. `promoted`
-    says that this agent has promoted the standby in `view` since.
+    is the last cycle that found a working primary. `etcd_members` are known if etcd runs on the cluster's own hosts.
+    `promoted` says that this agent has promoted the standby in `view` since.
     """
 
     scope: str
@@ -58,8 +58,8 @@ class AgentSnapshot:
     lag: Callable[[Instant], tuple[Lag, ...]] = lambda now: ()
     leader_position_at: Callable[[Instant], int] = lambda moment: 0
     writable_at: Instant | None = None
-    votes: tuple[EtcdStatus, ...] = ()
-    votes_at: Instant = Instant(0)
+    etcd_members: tuple[EtcdStatus, ...] = ()
+    dcs_polled_at: Instant = Instant(0)
     dcs: DcsServers = NOT_REPLICATED
     alerts: Mapping[str, object] | None = None
     observations: MemberReport = MemberReport()
@@ -109,13 +109,13 @@ class PublishedState:
         self.edition = object()
         """It is replaced whenever a view or a promotion is published."""
         self._awaiting: deque[Callable[[object], None]] = deque(maxlen=_MOST_AWAITING)
-        self.votes: tuple[EtcdStatus, ...] = ()
-        """The voting members of etcd, and whether each answered at `votes_at`."""
-        self.votes_at = now
+        self.etcd_members: tuple[EtcdStatus, ...] = ()
+        """The voting members of etcd, and whether each answered at `dcs_polled_at`."""
+        self.dcs_polled_at = now
         self.has_own_etcd = False
         self.dcs = NOT_REPLICATED
-        """The servers of any other DCS, as they were at `votes_at`."""
-        self.renew_votes: Callable[[], None] = lambda: None
+        """The servers of any other DCS, as they were at `dcs_polled_at`."""
+        self.renew_dcs_poll: Callable[[], None] = lambda: None
         """Polls the servers of the DCS for somebody who asks, unless that has just been done."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
@@ -213,8 +213,8 @@ class PublishedState:
             view=view,
             lease=self._lease.read(),
             promise=self._promise.read(),
-            votes_at=self.votes_at,
-            votes=self.votes,
+            dcs_polled_at=self.dcs_polled_at,
+            etcd_members=self.etcd_members,
             dcs=self.dcs,
             alerts=self.alerts,
             observations=self.observations,

@@ -26,11 +26,11 @@ def tasks(services: SharedServices) -> list[Task]:
     def poll() -> None:
         if (cluster := published.last_view.cluster) is not None:
             published.dcs = placement.locator(services.store.servers(budget=_WITHIN))(cluster)
-            published.votes_at = services.clock.now()
+            published.dcs_polled_at = services.clock.now()
 
     def renew() -> None:
-        if services.clock.now() - published.votes_at > _GOOD_FOR or published.dcs.unknown:
+        if services.clock.now() - published.dcs_polled_at > _GOOD_FOR or published.dcs.unknown:
             poll()
 
-    published.renew_votes = renew
+    published.renew_dcs_poll = renew
     return [Task("DCS servers", poll, _EVERY, lambda view: view.cluster is not None, delay=_FIRST_AFTER)]

@@ -113,7 +113,7 @@ class FormerService:
         """Not through the agent, which would refuse all for one value that the lost cluster has tolerated."""
         context, deadline = self._context, self._context.deadline()
         while context.clock.now() < deadline:
-            cluster = context.read_cluster(journal=False)
+            cluster = context.read_cluster(event_history=False)
             store = context.store(cluster.scope)
             if isinstance(store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget()), Applied):
                 return

@@ -330,7 +330,7 @@ class FromBackup(Origin):
         context, heard, size = self._context, self._context.clock.now(), self._chosen.stored.backup.size
         while context.clock.now() - heard < _SILENT_FOR:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
-                cluster = context.read_cluster(journal=False)
+                cluster = context.read_cluster(event_history=False)
                 if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster
                 for explanation in member_operations.explain(context, *cluster.members):

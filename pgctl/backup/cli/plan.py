@@ -181,7 +181,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     ]
     lost = f" That is about {show_bytes(plan.lost)} of WAL." if plan is not None and not plan.abandoned else ""
     loss = f"Everything that was written after {at} will be lost, up to the moment when {leader} stops.{lost}"
-    return Forecast("recovery", tuple(steps), measured(cluster.journal, "switchover"), loss)
+    return Forecast("recovery", tuple(steps), measured(cluster.event_history, "switchover"), loss)
 
 
 def _local(seconds: float) -> str:

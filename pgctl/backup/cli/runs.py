@@ -64,7 +64,7 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, aft
     """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
     deadline, active = context.deadline(member_operations.LONGEST), context.clock.now()
     while True:
-        cluster = context.read_cluster(scope, journal=False)
+        cluster = context.read_cluster(scope, event_history=False)
         state, now = cluster.backup.of(ordinal), context.clock.now()
         last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
         if last is not None and last.number > after:

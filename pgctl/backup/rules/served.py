@@ -40,7 +40,7 @@ class Goal(NamedTuple):
 
 def known(cluster: Cluster) -> tuple[Serving, ...]:
     """`/history` has the ancestors of today's timeline. Only the event history has those that were abandoned."""
-    events = (event for event in cluster.journal.events if event.what in LEADER_CHANGES and not event.failed)
+    events = (event for event in cluster.event_history.events if event.what in LEADER_CHANGES and not event.failed)
     said = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
     said += [(event.timeline, event.at) for event in events if event.timeline]
     times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in said)

@@ -23,7 +23,7 @@ class DcsPoll(NamedTuple):
 
     at: Instant
     servers_for: Callable[[Cluster], DcsServers]
-    votes: tuple[EtcdStatus, ...] = ()
+    etcd_members: tuple[EtcdStatus, ...] = ()
 
 
 def of_cluster(context: CommandContext, scope: str, within: float = _WITHIN) -> DcsPoll:
@@ -46,16 +46,18 @@ def skip() -> DcsPoll:
 
 
 def _poll(context: CommandContext, store: ClusterStore, within: float) -> DcsPoll:
-    votes: tuple[EtcdStatus, ...] = ()
+    etcd_members: tuple[EtcdStatus, ...] = ()
     age = 0.0
     if context.relayed_store is not None:
         reading = context.relayed_store.poll_servers(context.budget())
-        votes = reading.etcd_members
+        etcd_members = reading.etcd_members
         age = reading.etcd_age
         dcs = reading.dcs
     elif context.own_etcd:
-        votes, _ = own_hosts.read_etcd_members(context)
+        etcd_members, _ = own_hosts.read_etcd_members(context)
         dcs = DcsServers(unknown="etcd did not list its members")
     else:
         dcs = store.servers(budget=context.budget(within))
-    return DcsPoll(Instant(context.clock.now() - age), placement.locator(NOT_REPLICATED if votes else dcs), votes)
+    return DcsPoll(
+        Instant(context.clock.now() - age), placement.locator(NOT_REPLICATED if etcd_members else dcs), etcd_members
+    )

@@ -67,7 +67,11 @@ def _server_parameters(
     role = postgres.superuser
     login = session.Login(role.username or None, role.password or None, postgres.database, role.options)
     for name, member in running.items():
-        if len(running) > 1 and not cluster.upgrade.apart(name) and (place := addresses.host_port(member.conn_url or "")):
+        if (
+            len(running) > 1
+            and not cluster.upgrade.is_upgrade_subscriber(name)
+            and (place := addresses.host_port(member.conn_url or ""))
+        ):
             with suppress(SqlError), Session(*place, login) as opened:
                 rows = opened.run(_PARAMETERS, _SHOWN_WITHIN).rows
                 yield name, {str(parameter): (str(value), own is True) for parameter, value, own in rows}

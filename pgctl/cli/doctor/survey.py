@@ -100,9 +100,9 @@ def with_answers(
         None,
         answers,
         None,
-        poll.votes,
+        poll.etcd_members,
         servers,
-        votes_age=age,
+        dcs_poll_age=age,
         dcs=poll.servers_for(cluster),
     )
 

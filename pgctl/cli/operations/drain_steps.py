@@ -39,7 +39,7 @@ class DrainOptions(NamedTuple):
 
     def blockers(self, reading: Reading) -> tuple[str, ...]:
         """Returns the reasons why the cluster cannot spare the member's host."""
-        unread = (reboot.VOTES_UNREAD,) if self.has_own_etcd and not reading.votes else ()
+        unread = (reboot.ETCD_MEMBERS_UNREAD,) if self.has_own_etcd and not reading.etcd_members else ()
         return (*reboot.drain_blockers(reading, self.name), *unread)
 
 

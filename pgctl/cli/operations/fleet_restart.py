@@ -70,7 +70,7 @@ class FleetRestart:
         self._unfit: list[ClusterResult] = []
         self._failed: dict[str, Cluster] = {}
         """The clusters in which a server was last seen not to start."""
-        entries = list(fleet.read(context, patterns, journal=False))
+        entries = list(fleet.read(context, patterns, event_history=False))
         answered = _with_answers_of_patroni(context, [each.cluster for each in entries if isinstance(each, fleet.Entry)])
         for entry in entries:
             if isinstance(entry, fleet.Unread):
@@ -235,7 +235,7 @@ class FleetRestart:
         """Returns why another cluster's failed start holds this one back. That one is read again: it may be up by now."""
         for scope, other in tuple(self._failed.items()):
             if scope != cluster.scope and fleet_restarts.held_by(cluster, other):
-                keys = self._context.store(scope).read(budget=self._context.budget(), journal=False)
+                keys = self._context.store(scope).read(budget=self._context.budget(), event_history=False)
                 now = member_operations.read_picture(self._context, keys).cluster
                 self._note_failures(now)
                 if why := fleet_restarts.held_by(cluster, now):

@@ -13,7 +13,7 @@ from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sour
 from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.operations.switchover_course import SwitchoverResult
-from pgctl.model.event_history.events import Refused
+from pgctl.model.event_history.events import WriteDowntime
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
@@ -26,7 +26,7 @@ from pgctl.rest.client import PendingCall
 
 _SYNCHRONOUS_WITHIN = 20.0
 """Seconds for a restarted standby to make progress. It reports that within a `loop_wait`, and the leader acts in another."""
-_JOURNAL_WITHIN = 5.0
+_EVENT_HISTORY_WITHIN = 5.0
 """Seconds for the new leader to record the write downtime."""
 
 
@@ -71,9 +71,9 @@ class RestartBySwitchover(RestartServer):
             return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
         if moved.code is ExitCode.DONE:
             downtime = _write_downtime(request.keys, seen.keys)
-            is_final = downtime.least == downtime.most
-            wait = None if is_final else seen.linger("downtime", "the downtime is not recorded yet", _JOURNAL_WITHIN)
-            return wait or Turn.of(_restarted_as_standby(name, moved, downtime.most), request.keys)
+            is_final = downtime.min_s == downtime.max_s
+            wait = None if is_final else seen.linger("downtime", "the downtime is not recorded yet", _EVENT_HISTORY_WITHIN)
+            return wait or Turn.of(_restarted_as_standby(name, moved, downtime.max_s), request.keys)
         if seen.keys.leader_name not in (None, name) and (wait := seen.wait("faster", "another run was faster", 1.0)):
             return Again(wait)
         outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
@@ -104,11 +104,11 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
 
 
-def _write_downtime(before: Cluster, now: Cluster) -> Refused:
+def _write_downtime(before: Cluster, now: Cluster) -> WriteDowntime:
     """Returns the bounds of the switchover's write downtime, as far as the event history has them."""
-    known = {(event.at, event.member) for event in before.journal.events}
-    news = [each for each in now.journal.events if each.what == "switchover" and (each.at, each.member) not in known]
-    return (news[-1].refused if news else None) or Refused(0, None)
+    known = {(event.at, event.member) for event in before.event_history.events}
+    news = [each for each in now.event_history.events if each.what == "switchover" and (each.at, each.member) not in known]
+    return (news[-1].refused if news else None) or WriteDowntime(0, None)
 
 
 def _restarted_as_standby(name: str, moved: SwitchoverResult, downtime: float | None) -> MemberResult:

@@ -114,7 +114,9 @@ def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collecti
     known = {finding.problem for finding in earlier if finding.member not in started}
     findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
     reporting = {answer.name for answer in reading.answers if answer.answered}
-    reporting -= {name for name in reporting if now.upgrade.apart(name)}  # it keeps another major version on purpose
+    reporting -= {
+        name for name in reporting if now.upgrade.is_upgrade_subscriber(name)
+    }  # it keeps another major version on purpose
     problems = [each.problem for each in findings if not each.member or each.member in reporting]
     stored = availability.problems_by_member(pictures.draw(now))  # what `pgctl list` would show
     known.update(

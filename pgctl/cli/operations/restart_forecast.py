@@ -113,7 +113,7 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
     lines = [*expected.steps, expected.writes.text]
     leader = cluster.leader_member
     standbys = [member for member in cluster.members if member != leader and member.name not in down]
-    may_switch = standbys and not options.scheduled_at and not restarts.lowers(leader)
+    may_switch = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
     if leader in restart.members and may_switch and not options.switchover:
         lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
     question = _question(restart.members, options, cluster.leader_name)

@@ -216,7 +216,7 @@ class RestartServer(Step[Turn]):
         cluster = current(seen)
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        follows_leader = bool(restarts.waiting(member)) and any(each.was_leader for each in self.earlier)
+        follows_leader = bool(restarts.blocked_limits(member)) and any(each.was_leader for each in self.earlier)
         if follows_leader or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             is_probably_delayed = may_be_delayed(seen, member.name)
@@ -224,10 +224,12 @@ class RestartServer(Step[Turn]):
             if wait := seen.linger("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
         is_last_turn = member.name not in self.later
-        if not (self.options.pending and is_last_turn and restarts.in_vain(member.pending_restart_reason)):
+        if not (self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason)):
             return None
-        first = "is restarted" if restarts.shrinking(cluster.leader_member) else "has less, and that is replayed here"
-        return Turn.skipped(member.name, f"{', '.join(restarts.waiting(member))} cannot be lowered until the leader {first}")
+        first = "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
+        return Turn.skipped(
+            member.name, f"{', '.join(restarts.blocked_limits(member))} cannot be lowered until the leader {first}"
+        )
 
     # --- the request, and the end condition ---
 
@@ -280,7 +282,7 @@ class RestartServer(Step[Turn]):
     def _ask_again(self, seen: Observation) -> Again | Turn | None:
         """Repeats the request while the restart is still pending. An earlier agent does not say that a limit waits."""
         name = self.member.name
-        if self.options.version or name in self.later or not restarts.shrinking(current(seen).member(name)):
+        if self.options.version or name in self.later or not restarts.limits_to_lower(current(seen).member(name)):
             return None
         wait = seen.linger("refusal", f"{name} has WAL to replay", restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait)
         return Again(wait) if wait else Turn.skipped(name, "it refuses to restart for the lowered limits yet")
@@ -300,7 +302,7 @@ def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
     own = seen.answer(standby.name)
     if leader is None or leader.lsn is None or leader.name == standby.name or leader.report.pending_restart:
         return False
-    return own.patroni and restarts.serves(own) and restarts.may_shrink(standby) and (own.replayed or 0) < leader.lsn
+    return own.patroni and restarts.serves(own) and restarts.may_lower_limits(standby) and (own.replayed or 0) < leader.lsn
 
 
 def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:

@@ -42,7 +42,7 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
     leader = cluster.leader_member
-    if options.switchover and leader in selected and (names := restarts.lowers(leader)):
+    if options.switchover and leader in selected and (names := restarts.limits_lowered_by_leader(leader)):
         raise RequestRefused(
             f"{', '.join(names)} shrinks, and no standby may have less of it than the leader",
             hint=f"Restart {leader.name} in its place, without --switchover.",
@@ -170,7 +170,7 @@ def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     standbys = [each for each in cluster.members if each.name != leader.name]
     if restarts.awaits_shared_change(cluster, leader):
         return [] if any(map(restarts.changes, standbys)) else standbys
-    return [leader] if any(restarts.waiting(each) and restarts.is_due(cluster, each) for each in standbys) else []
+    return [leader] if any(restarts.blocked_limits(each) and restarts.is_due(cluster, each) for each in standbys) else []
 
 
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
@@ -178,7 +178,7 @@ def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     outcomes = {each.result.member: each.result.outcome for each in turns}
     restarted = (each for each in current(seen).members if outcomes.get(each.name) is RequestOutcome.DONE)
     answering = (each for each in restarted if seen.answer(each.name).patroni and restarts.serves(seen.answer(each.name)))
-    return sorted(filter(restarts.may_shrink, answering), key=lambda each: each.name)
+    return sorted(filter(restarts.may_lower_limits, answering), key=lambda each: each.name)
 
 
 def _verified(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:

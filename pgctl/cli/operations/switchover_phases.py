@@ -70,4 +70,4 @@ def waiting_for(before: Cluster, now: Cluster) -> str | None:
 
 def known_events(cluster: Cluster) -> tuple[Event, ...]:
     """Returns all known events. A member's key has an event before the event history does."""
-    return (*cluster.journal.events, *(event for member in cluster.members for event in member.recent_events))
+    return (*cluster.event_history.events, *(event for member in cluster.members for event in member.recent_events))

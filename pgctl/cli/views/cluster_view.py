@@ -284,14 +284,14 @@ def rows(picture: Picture, *, for_people: bool = False) -> tuple[MemberRow, ...]
 
 def role(cluster: Cluster, name: str) -> str:
     """Leader, Standby Leader, Sync Standby, Quorum Standby, Replica, or, with another major version, Subscriber."""
-    if name != cluster.leader_name and cluster.upgrade.apart(name):
+    if name != cluster.leader_name and cluster.upgrade.is_upgrade_subscriber(name):
         return SUBSCRIBER
     return pictures.role(cluster, name).replace("_", " ").title()
 
 
 def _row(picture: Picture, shown: MemberPicture) -> MemberRow:
     cluster = picture.cluster
-    member = restarts.without_futile(cluster, shown.member)
+    member = restarts.without_useless_restart(cluster, shown.member)
     leads = member.name == cluster.leader_name
     receive, replay = _lsns(member)
     return MemberRow(
@@ -419,9 +419,9 @@ def rollback_state(cluster: Cluster) -> str | None:
     plan = cluster.upgrade
     why, keeps = f": {plan.fault}" if plan.fault else "", f"{plan.keeper} keeps PostgreSQL {plan.former}"
     if not plan.keeper:
-        ended = plan.back_step == Step.GIVEN_UP and plan.fault
+        ended = plan.rollback_step == Step.GIVEN_UP and plan.fault
         return f"There is no rollback to PostgreSQL {plan.former} any more{why}" if ended else None
-    if plan.back_step != Step.FOLLOWING:
+    if plan.rollback_step != Step.FOLLOWING:
         return f"{keeps}, and does not follow{why}"
     return (
         f"{keeps}, and {upgrade_status.keeper_state(cluster)}: "

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model.event_history import event_text, events, leader_change
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.event_history.leader_change import time_of
 from pgctl.model.wal.history import History
 from pgctl.primitives.units import show_moment
@@ -37,24 +37,24 @@ _ROOM_FOR_LOSS = 150
 _NARROW_LOSS = 15
 
 
-def render(journal: Journal, since: datetime | None, limit: int | None) -> CommandOutput:
+def render(event_history: EventHistory, since: datetime | None, limit: int | None) -> CommandOutput:
     """Returns the newest `limit` events from `since` on, the newest last."""
-    selected = [event for event in sorted(journal.events, key=time_of) if since is None or time_of(event) >= since]
+    selected = [event for event in sorted(event_history.events, key=time_of) if since is None or time_of(event) >= since]
     selected = selected[-limit:] if limit else selected
-    if not journal.known:
+    if not event_history.known:
         lines = ["There is no event history. The leader's agent has not written one yet, or the leader runs Patroni."]
     elif not selected:
         lines = [f"No event is recorded since {show_moment(since)}." if since else "No event is recorded."]
     else:
-        lines = [_line(journal, event) for event in selected]
+        lines = [_line(event_history, event) for event in selected]
     table = Table(COLUMNS, tuple(tsv_row(event) for event in selected))
-    return CommandOutput(tuple(lines), table, [event_text.document(journal, event) for event in selected])
+    return CommandOutput(tuple(lines), table, [event_text.document(event_history, event) for event in selected])
 
 
-def leader_changes(history: History, journal: Journal) -> list[Event]:
+def leader_changes(history: History, event_history: EventHistory) -> list[Event]:
     """Returns each change of leader, the oldest first: its event, or else what `/history` says of it."""
     changes: list[Event] = []
-    for event in sorted(journal.events, key=time_of):
+    for event in sorted(event_history.events, key=time_of):
         if event.standby_cluster and event.source not in ("", event.target):
             changes.append(event._replace(what=event.request or ("lead" if event.noticed else "failover")))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
@@ -69,17 +69,17 @@ def leader_changes(history: History, journal: Journal) -> list[Event]:
     return changes
 
 
-def summary(changes: Sequence[Event], journal: Journal) -> CommandOutput:
+def summary(changes: Sequence[Event], event_history: EventHistory) -> CommandOutput:
     """Returns a row for each change of leader, with its cause and what it cost."""
-    rows = [summary_row(journal, event) for event in changes]
+    rows = [summary_row(event_history, event) for event in changes]
     table = Table(SUMMARY, tuple(for_people for for_people, _, _ in rows), frozenset({0}), narrow=Narrow(prose=2))
     tsv = Table(SUMMARY_TSV, tuple(for_tsv for _, for_tsv, _ in rows))
     return CommandOutput((table if rows else NO_CHANGE,), tsv, [document for _, _, document in rows])
 
 
-def summary_row(journal: Journal, event: Event) -> tuple[tuple[str, ...], tuple[str, ...], dict[str, object]]:
+def summary_row(event_history: EventHistory, event: Event) -> tuple[tuple[str, ...], tuple[str, ...], dict[str, object]]:
     """Returns a change of leader as cells for people, as cells for TSV, and as a document."""
-    cause = leader_change.cause(journal, event)
+    cause = leader_change.cause(event_history, event)
     story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
     downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
     lost = leader_change.loss(event)
@@ -108,8 +108,8 @@ def tsv_row(event: Event) -> tuple[str, ...]:
     return tuple("" if cell is None else str(cell) for cell in cells)
 
 
-def _line(journal: Journal, event: Event) -> str:
-    return f"{event_text.show_time(event)}  {event.what:<12} {event_text.describe(journal, event)}"
+def _line(event_history: EventHistory, event: Event) -> str:
+    return f"{event_text.show_time(event)}  {event.what:<12} {event_text.describe(event_history, event)}"
 
 
 def _who(event: Event) -> str:

@@ -23,20 +23,20 @@ class Row(NamedTuple):
 
 def rows(cluster: Cluster, since: datetime | None, *, events: bool) -> Iterator[Row]:
     """Yields the cluster's changes of leader from `since` on, or with `events` all that it has recorded."""
-    journal = cluster.journal
-    changes = events_view.leader_changes(cluster.history, journal)
+    event_history = cluster.event_history
+    changes = events_view.leader_changes(cluster.history, event_history)
     timed = list(_with_times(changes))
     if not events:
         for at, event in timed:
             if since is None or at >= since:
-                yield Row(at, cluster.scope, *events_view.summary_row(journal, event))
+                yield Row(at, cluster.scope, *events_view.summary_row(event_history, event))
         return
     # Patroni writes no events, so its promotions come from /history.
     promotions = [(at, event) for at, event in timed if _is_from_history(event)]
-    for at, event in (*promotions, *((time_of(event), event) for event in journal.events)):
+    for at, event in (*promotions, *((time_of(event), event) for event in event_history.events)):
         if since is None or at >= since:
-            text = _describe_promotion(event) if _is_from_history(event) else event_text.describe(journal, event)
-            document = {**event_text.document(journal, event), "text": text}
+            text = _describe_promotion(event) if _is_from_history(event) else event_text.describe(event_history, event)
+            document = {**event_text.document(event_history, event), "text": text}
             yield Row(
                 at, cluster.scope, (event_text.show_time(event), event.what, text), events_view.tsv_row(event), document
             )

@@ -56,16 +56,16 @@ def awaited(view: ReadView) -> tuple[PeerStatus, ...]:
         peer
         for peer in (*view.peers, *without_key)
         if _may_have_more(view, peer) and _time_left(view, peer) > 0
-        if election.worth_waiting_for(candidates.election_for(view), peer) or _only_a_source(view, peer)
+        if election.worth_waiting_for(candidates.election_for(view), peer) or _is_wal_donor(view, peer)
     )
 
 
-def _only_a_source(view: ReadView, peer: PeerStatus) -> bool:
+def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that is a synchronous standby of this member that cannot take over, but has sound WAL for `catch_up`."""
     sync = view.cluster.sync
     own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
     fetches = own_standby and bool(view.settings.failover_catchup_timeout)
-    return fetches and election.only_a_source(candidates.election_for(view), peer)
+    return fetches and election.is_wal_donor(candidates.election_for(view), peer)
 
 
 def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
@@ -117,7 +117,7 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return False
     own = replace(own_data.status(view), wal_end=end)
     if peer.reachable:
-        return peer.timeline == end.timeline and peer.position > end.lsn and _only_a_source(view, peer)
+        return peer.timeline == end.timeline and peer.position > end.lsn and _is_wal_donor(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved

@@ -72,7 +72,7 @@ def _may_be_source(view: ReadView, member: Member) -> bool:
 
     A server of another major version has none of the cluster's WAL, and would be taken for a primary.
     """
-    if view.cluster.upgrade.apart(member.name):
+    if view.cluster.upgrade.is_upgrade_subscriber(member.name):
         return False
     requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
     return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.standby_cluster(view) is None

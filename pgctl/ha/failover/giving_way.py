@@ -97,7 +97,7 @@ def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
 
 def _former_primary_is_back(view: ReadView) -> bool:
     """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
-    changes = (event for event in reversed(view.cluster.journal.events) if event.what in LEADER_CHANGES - {"lead"})
+    changes = (event for event in reversed(view.cluster.event_history.events) if event.what in LEADER_CHANGES - {"lead"})
     last = next((event for event in changes if not event.failed), None)
     if last is None or last.what != "failover" or last.source in view.recall(LastPrimary).followers:
         return True

@@ -93,7 +93,7 @@ def why_not_now(view: ReadView) -> str | None:
 
 def _chosen(view: ReadView) -> bool:
     """Whether an operator has requested the last switchover to this member. That request wins."""
-    events = view.cluster.journal.events
+    events = view.cluster.event_history.events
     last = next((event for event in reversed(events) if event.what in ("switchover", "failover", "promotion")), None)
     if last is None or last.what != "switchover" or last.by == REQUESTED_BY:
         return False
@@ -102,7 +102,7 @@ def _chosen(view: ReadView) -> bool:
 
 def _tries(view: ReadView) -> int:
     """How many switchovers the tag has requested within a day, fulfilled or not."""
-    events = view.cluster.journal.events
+    events = view.cluster.event_history.events
     mine = [event for event in events if event.by == REQUESTED_BY and event.what in ("switchover", "unfulfilled")]
     times = (json_values.timestamp(event.at)[0] for event in mine)
     return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)

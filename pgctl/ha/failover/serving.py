@@ -122,5 +122,5 @@ def why_no_restart(view: View) -> str | None:
 
 def failovers(view: ReadView) -> int:
     """How often a leader has lately given way because its server did not serve, by the event history."""
-    times = (json_values.timestamp(event.at)[0] for event in view.cluster.journal.events if event.rule == GIVES_WAY)
+    times = (json_values.timestamp(event.at)[0] for event in view.cluster.event_history.events if event.rule == GIVES_WAY)
     return sum(at is not None and view.wall - at.timestamp() < SPAN for at in times)

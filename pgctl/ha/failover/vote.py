@@ -24,7 +24,7 @@ def must_detach(view: View) -> bool:
         return _votes_count(cluster) and any(peer.final and not peer.patroni for peer in peers)
     if cluster.leader is not None or candidates.backoff(view) > 0 or failover_outcome.primary_retired(cluster, peers):
         return False
-    return _votes_count(cluster) or election.only_a_source(candidates.election_for(view), candidates.own_status(view))
+    return _votes_count(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
 
 
 def members_to_ask(view: View) -> AskPeers | None:

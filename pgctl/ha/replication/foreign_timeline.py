@@ -42,7 +42,7 @@ def ineligible_if_foreign(view: View) -> View:
         return view
     hint = "if the cluster is to continue with it all the same, promote the server by hand (pg_ctl promote)"
     said = view.memory._replace(needs_operator=f"its data {problem}; {hint}")
-    return replace(view, host=view.host.holding(problem), memory=said)
+    return replace(view, host=view.host.with_recovery_tags(problem), memory=said)
 
 
 def evidence(view: View) -> str | None:

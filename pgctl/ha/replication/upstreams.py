@@ -136,7 +136,7 @@ def known_timelines(view: View) -> KnownTimelines | None:
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
     seen = _newest_timeline_in_use(view, last)
-    if not last.history.known and (seen or last.journal.reported.timeline) != 1:
+    if not last.history.known and (seen or last.event_history.reported.timeline) != 1:
         return None
     line = last.history.line if last.history.known else TimelineHistory(1)
     return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, seen))

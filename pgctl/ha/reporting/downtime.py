@@ -13,7 +13,7 @@ from pgctl.ha.failover import failsafe, serving
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.event_history.events import Refused
+from pgctl.model.event_history.events import WriteDowntime
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import sync
 from pgctl.model.values import json_values
@@ -76,15 +76,15 @@ def observe(view: View) -> Outage:
     return Outage(found.accepted_at) if unknown else found
 
 
-def ended_at(view: View, end: Instant) -> Refused | None:
+def ended_at(view: View, end: Instant) -> WriteDowntime | None:
     """The downtime that a job has ended at `end`; None if there was none."""
     accepted_at, refused_since, *_ = _outage_so_far(view)
     if refused_since is None:
         return None
     least = round(max(0.0, end - refused_since), 3)
     if accepted_at is None or refused_since - accepted_at > MAX_UNCERTAINTY:
-        return Refused(least, None)
-    return Refused(least, max(least, round(end - accepted_at, 3)))
+        return WriteDowntime(least, None)
+    return WriteDowntime(least, max(least, round(end - accepted_at, 3)))
 
 
 def seen_at(view: View) -> Instant:
@@ -106,16 +106,16 @@ def lacks_standbys(view: View) -> bool:
     return needs_standbys(view) and confirming < sync.standbys_needed(view.server.sync_names)
 
 
-def plus_standby_wait(refused: Refused, waited: Refused) -> Refused:
+def plus_standby_wait(refused: WriteDowntime, waited: WriteDowntime) -> WriteDowntime:
     """Adds the wait for the standbys to a downtime. An exact one stays a single figure if two close probes saw its end."""
-    least = refused.least + waited.least
-    if refused.most is None or waited.most is None:
-        return Refused(round(least, 3), None)
-    most = refused.most + waited.most
-    if refused.least == refused.most and most - least <= _BETWEEN_PROBES:
+    least = refused.min_s + waited.min_s
+    if refused.max_s is None or waited.max_s is None:
+        return WriteDowntime(round(least, 3), None)
+    most = refused.max_s + waited.max_s
+    if refused.min_s == refused.max_s and most - least <= _BETWEEN_PROBES:
         middle = round((least + most) / 2, 3)
-        return Refused(middle, middle)
-    return Refused(round(least, 3), round(most, 3))
+        return WriteDowntime(middle, middle)
+    return WriteDowntime(round(least, 3), round(most, 3))
 
 
 def _outage_so_far(view: View) -> Outage:

@@ -18,7 +18,7 @@ from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import LEADER_CHANGES, STOPS, Event, Journal, LostWal, Refused, Reported
+from pgctl.model.event_history.events import LEADER_CHANGES, STOPS, Event, EventHistory, LostWal, Reported, WriteDowntime
 from pgctl.model.event_history.leader_change import DRIFT
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import settings_events
@@ -48,14 +48,14 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
     settings = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
     wanted = completed(view, cluster, settings)
-    if wanted == cluster.journal:
+    if wanted == cluster.event_history:
         return (), memory
     return (WriteJournal(wanted, cluster.revision("events")),), memory
 
 
-def completed(view: View, cluster: Cluster, settings: str) -> Journal:
+def completed(view: View, cluster: Cluster, settings: str) -> EventHistory:
     """The event history with all events that it lacks; `settings` is the digest of the present ones."""
-    before = cluster.journal
+    before = cluster.event_history
     news = _leadership_events(view, cluster)
     # If the event history begins later than the cluster, it is unknown since when the rest has been so.
     if not any(event.what == "recorded" for event in news):
@@ -72,7 +72,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> Journal:
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
     seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
-    return Journal(known if known == before.events else events.trimmed(known), seen, True)
+    return EventHistory(known if known == before.events else events.trimmed(known), seen, True)
 
 
 def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tuple[Event, ...]]]:
@@ -85,8 +85,8 @@ def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tupl
 
 def _leader_or_timeline_changed(view: View, cluster: Cluster) -> bool:
     """Whether the leader or the timeline is another than the event history's."""
-    seen = cluster.journal.reported
-    return not cluster.journal.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
+    seen = cluster.event_history.reported
+    return not cluster.event_history.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
 
 
 def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> list[Event]:
@@ -103,23 +103,23 @@ def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> li
 
 def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
     """(member, time, what) of each event in the event history."""
-    return {(event.member, event.at, event.what) for event in cluster.journal.events}
+    return {(event.member, event.at, event.what) for event in cluster.event_history.events}
 
 
 def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     """How this member became the leader, and how others did since the event history was last written."""
     if not _leader_or_timeline_changed(view, cluster):
         return []
-    seen, timeline = cluster.journal.reported, view.server.timeline or 0
+    seen, timeline = cluster.event_history.reported, view.server.timeline or 0
     promotions = _own_promotions(view, _recorded_keys(cluster))
-    if not cluster.journal.known:
+    if not cluster.event_history.known:
         if promotions and promotions[0].what == "bootstrap":
             return [promotions[0]]
         return [
             Event(own_events.stamp(view), "recorded", view.me, "", view.me, timeline, why="the event history begins here")
         ]
     # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
-    old = {event.timeline for event in cluster.journal.events if event.what in LEADER_CHANGES}
+    old = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
     # In maintenance mode an agent takes over a running primary, which Patroni may have promoted and recorded long ago.
     last = timeline if view.settings.pause and not promotions else timeline - 1
     missed = [
@@ -147,17 +147,17 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:
     """After a live upgrade writes begin in this cycle, and not when the member acquired the leader lock."""
-    if event.what != "upgrade" or event.refused is None or event.refused.most is not None:
+    if event.what != "upgrade" or event.refused is None or event.refused.max_s is not None:
         return event
     now = own_events.stamp(view)
     longer = max(0.0, _seconds_between(event.at, now) or 0.0)
-    return event._replace(at=now, refused=Refused(round(event.refused.least + longer, 3), None))
+    return event._replace(at=now, refused=WriteDowntime(round(event.refused.min_s + longer, 3), None))
 
 
 def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:
     """Returns the settings that the event history knows, if this agent has seen them."""
     seen = (cluster.config, *view.recall(RecordedConfig))
-    return next((document for document in seen if digest(document) == cluster.journal.reported.config), None)
+    return next((document for document in seen if digest(document) == cluster.event_history.reported.config), None)
 
 
 def _author(view: View, cluster: Cluster) -> str:
@@ -167,7 +167,7 @@ def _author(view: View, cluster: Cluster) -> str:
 
 
 def _pause_events(view: View, cluster: Cluster) -> list[Event]:
-    if view.settings.pause == cluster.journal.reported.pause:
+    if view.settings.pause == cluster.event_history.reported.pause:
         return []
     what = "pause" if view.settings.pause else "resume"
     return [Event(own_events.stamp(view), what)]
@@ -175,7 +175,7 @@ def _pause_events(view: View, cluster: Cluster) -> list[Event]:
 
 def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]:
     """An event for changed settings; with their names, if this agent has seen the former ones."""
-    if not cluster.journal.known or settings == cluster.journal.reported.config:
+    if not cluster.event_history.known or settings == cluster.event_history.reported.config:
         return []
     last = _recorded_settings(view, cluster)
     names = "" if last is None else settings_events.changed_names(last, cluster.config or {})
@@ -183,14 +183,14 @@ def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]
 
 
 def _membership_events(view: View, cluster: Cluster) -> list[Event]:
-    now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.journal.reported.members.keys()
+    now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.event_history.reported.members.keys()
     came = [Event(own_events.stamp(view), "joined", name) for name in sorted(now - seen)]
     return came + [Event(own_events.stamp(view), "gone", name) for name in sorted(seen - now)]
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
     """What members did and the event history lacks, except how this one became the leader (`_leadership_events`)."""
-    before, recorded = cluster.journal, _recorded_keys(cluster)
+    before, recorded = cluster.event_history, _recorded_keys(cluster)
     covered = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
     found: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
@@ -238,13 +238,13 @@ def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
     return event.lost
 
 
-def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | None:
+def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> WriteDowntime | None:
     """The write downtime, once the former leader has said when it stopped.
 
     It is exact if that one handed over. Otherwise its server may have committed nothing for long before it was stopped.
     """
     refused = event.refused
-    if refused is None or refused.least == refused.most or event.crashed:
+    if refused is None or refused.min_s == refused.max_s or event.crashed:
         return refused
     own = (each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None)
     stop = next((each for each in own if (each.what in STOPS and not each.failed) or each.refused is not None), None)
@@ -253,16 +253,16 @@ def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> Refused | 
         return refused
     if event.what not in LEADER_CHANGES and not event.by and stop.rule != events.AT_AGENT_EXIT:
         return refused  # the agent may have started the server since, and been killed before it could record that
-    since_stop = downtime.plus_standby_wait(Refused(closed_for, closed_for), event.waited or Refused(0.0, 0.0))
-    most = refused.least + _MAX_STOP_AGE if refused.most is None else refused.most
-    if not refused.least - DRIFT <= since_stop.least <= most + DRIFT:
+    since_stop = downtime.plus_standby_wait(WriteDowntime(closed_for, closed_for), event.waited or WriteDowntime(0.0, 0.0))
+    most = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
+    if not refused.min_s - DRIFT <= since_stop.min_s <= most + DRIFT:
         return refused
     handed_over = stop.what == "demotion" and not stop.noticed and (event.what == "switchover" or stop.by)
     if event.what == "upgrade" or handed_over:
         return since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host
-    return refused._replace(least=max(refused.least, min(since_stop.least, most)))
+    return refused._replace(min_s=max(refused.min_s, min(since_stop.min_s, most)))
 
 
 def _seconds_between(first: str, second: str) -> float | None:

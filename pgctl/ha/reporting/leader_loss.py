@@ -19,7 +19,7 @@ from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.event_history import leader_change
-from pgctl.model.event_history.events import BY_AGENT_EXIT, Refused
+from pgctl.model.event_history.events import BY_AGENT_EXIT, WriteDowntime
 from pgctl.model.members import states
 from pgctl.model.members.member import State
 from pgctl.model.server.server_state import Phase
@@ -73,13 +73,13 @@ def observe(view: View) -> LeaderLoss:
     return found._replace(silent_since=_silent_since(view, found, commits))
 
 
-def with_best_lower_bound(view: View, refused: Refused | None, end: Instant) -> Refused | None:
+def with_best_lower_bound(view: View, refused: WriteDowntime | None, end: Instant) -> WriteDowntime | None:
     """The downtime of a failover that ended at `end`, with the best lower bound."""
     since = view.recall(LeaderLoss).silent_since
     if refused is None or since is None:
         return refused
-    least = max(refused.least, round(end - since, 3))
-    return refused._replace(least=least if refused.most is None else min(least, refused.most))
+    least = max(refused.min_s, round(end - since, 3))
+    return refused._replace(min_s=least if refused.max_s is None else min(least, refused.max_s))
 
 
 def _observe_free_lock(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLoss:
@@ -93,7 +93,7 @@ def _observe_free_lock(view: View, cluster: Cluster, found: LeaderLoss) -> Leade
     requested = cluster.failover_request is not None
     listed = cluster.synchronous and sync.leads(found.leader) and sync.is_standby(view.me)
     # Patroni reports neither events nor who lowers synchronous_commit.
-    commits_waited = cluster.journal.reported.leader == found.leader and not cluster.local_commits
+    commits_waited = cluster.event_history.reported.leader == found.leader and not cluster.local_commits
     chosen_freely = requested and sync.quorum > 0
     return found._replace(requested=requested, synchronous=listed and commits_waited and not chosen_freely)
 

@@ -170,8 +170,8 @@ def role(view: View) -> Role:
 def member(view: ReadView) -> Member:
     """The whole document."""
     host, server = view.host, view.server
-    apart = view.cluster.upgrade.apart(view.me)
-    tags = host.tags.apart() if apart else host.tags  # clients must not find it as a replica either
+    apart = view.cluster.upgrade.is_upgrade_subscriber(view.me)
+    tags = host.tags.excluded() if apart else host.tags  # clients must not find it as a replica either
     up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
     standby = server.phase is Phase.STANDBY
     found = _problems_with_kinds(view)

@@ -26,7 +26,7 @@ from pgctl.model.event_history.events import (
     MAX_RECENT_EVENTS,
     STOPS,
     Event,
-    Refused,
+    WriteDowntime,
 )
 from pgctl.model.failover import holdups
 from pgctl.model.features.upgrade import LIVE, Step
@@ -179,21 +179,23 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
     """Returns why the request was not carried out, or None if the event of a change of leader tells how it ended."""
     if not failover_requests.fulfilled(view):
         return closed.reason or None
-    journal = view.cluster.journal
+    event_history = view.cluster.event_history
     due_at = closed.request.scheduled_at
-    if due_at is None or journal.reported.leader != view.me:
+    if due_at is None or event_history.reported.leader != view.me:
         return None
-    changed_since = any(each.what in LEADER_CHANGES and leader_change.time_of(each) >= due_at for each in journal.events)
+    changed_since = any(
+        each.what in LEADER_CHANGES and leader_change.time_of(each) >= due_at for each in event_history.events
+    )
     return None if changed_since else f"{view.me} had become the leader before it was due"
 
 
 def _as_upgrade_event(view: ReadView, taken: Event) -> Event:
     """The event of acquiring the leader lock, which after a live upgrade is that of the upgrade."""
     plan = view.cluster.upgrade
-    if (plan.way, plan.step, plan.first) != (LIVE, Step.UPGRADED, view.me):
+    if (plan.method, plan.step, plan.new_primary) != (LIVE, Step.UPGRADED, view.me):
         return taken
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
-    refused = Refused(round(view.since(view.recall(Vacancy).since), 3), None)
+    refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
     former = taken.source or plan.leader  # an agent that started after the handover has seen no leader
     return taken._replace(what="upgrade", source=former, by=plan.by, why=why, refused=refused)
 
@@ -265,7 +267,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     refused = downtime.ended_at(view, at) if ended.ok and ended.job.makes_writable else None
     refused = leader_loss.with_best_lower_bound(view, refused, at) if event.synchronous else refused
     if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
-        refused = refused._replace(least=0.0)
+        refused = refused._replace(min_s=0.0)
     # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
     event = event._replace(at=stamp(view, at), refused=refused, lost=None if gives_up_restored_data else ended.lost)
@@ -276,14 +278,14 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     if refused is None or not downtime.needs_standbys(view):
         return _add(events, event)
     if event.what in LEADER_CHANGES:
-        events = _add(events, _with_wait(event, Refused(0.0, None)))
+        events = _add(events, _with_wait(event, WriteDowntime(0.0, None)))
     return _update_held_event(view, events, HeldEvent(event, at, at))
 
 
-def _former_primary_may_run(view: View, event: Event, refused: Refused, job_took: float) -> bool:
+def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, job_took: float) -> bool:
     """Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner."""
     if event.what == "promotion" and event.source == view.me and view.settings.pair is None:
-        return refused.least <= round(job_took, 3)  # no outage was seen before the promotion
+        return refused.min_s <= round(job_took, 3)  # no outage was seen before the promotion
     return event.what == "failover" and view.settings.pause
 
 
@@ -299,14 +301,14 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
         return events
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
     longest = round(seen_at - held.started_at, 3) if commits_work else None
-    event = _with_wait(held.event, Refused(round(held.waited_until - held.started_at, 3), longest))
+    event = _with_wait(held.event, WriteDowntime(round(held.waited_until - held.started_at, 3), longest))
     if event.what not in LEADER_CHANGES and not was_overdue:
         return _add(events, event)
     completed = (event if (each.at, each.what) == (event.at, event.what) else each for each in events.recent_events)
     return events._replace(recent_events=tuple(completed))
 
 
-def _with_wait(event: Event, waited: Refused) -> Event:
+def _with_wait(event: Event, waited: WriteDowntime) -> Event:
     assert event.refused is not None
     return event._replace(refused=downtime.plus_standby_wait(event.refused, waited), waited=waited)
 

@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Generic, TypeVar, dataclass_transform
 
 from pgctl.ha.types.jobs import Job, Owns
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.reports.peer_status import PeerStatus
@@ -261,7 +261,7 @@ class WriteJournal(Request[Answer]):
     history must not keep anything else from being done.
     """
 
-    journal: Journal
+    event_history: EventHistory
     revision: Revision
 
 

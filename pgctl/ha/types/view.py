@@ -166,15 +166,15 @@ class MemberConfig:
             return self
         return replace(self, tags=self.tags.drained(), tags_before_drain=self.tags)
 
-    def reached_at(self, port: int | None) -> "MemberConfig":
+    def with_port(self, port: int | None) -> "MemberConfig":
         """The host with the port on which its running server still listens."""
         if port in (None, self.port):
             return self
         return replace(self, conn_url=self.conn_url.replace(f":{self.port}/", f":{port}/"))
 
-    def holding(self, restored_to: str) -> "MemberConfig":
+    def with_recovery_tags(self, restored_to: str) -> "MemberConfig":
         """The host while its data is at a recovery target, with tags that keep other members away."""
-        return replace(self, tags=self.tags.apart()) if restored_to else self
+        return replace(self, tags=self.tags.excluded()) if restored_to else self
 
 
 @dataclass(frozen=True, slots=True)

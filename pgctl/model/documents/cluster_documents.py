@@ -199,14 +199,20 @@ def write_failover_request(request: FailoverRequest | None) -> str:
     return json_values.dump({key: value for key, value in (*written.items(), *own.items()) if value})
 
 
+_UPGRADE_KEYS = {"method": "way", "new_primary": "first", "rollback_member": "back", "rollback_step": "back_step"}
+"""The fields of an `UpgradePlan` that are stored under another key."""
+
+
 def read_upgrade(text: str) -> UpgradePlan:
-    plan = json_values.record(UpgradePlan, json_values.load(text))
+    document = json_values.fields(json_values.load(text))
+    by_field = {name: document.get(_UPGRADE_KEYS.get(name, name)) for name in UpgradePlan._fields}
+    plan = json_values.record(UpgradePlan, by_field)
     return plan if plan.to else UpgradePlan()
 
 
 def write_upgrade(plan: UpgradePlan) -> str:
     """Omits empty fields."""
-    return json_values.dump({name: value for name, value in plan._asdict().items() if value})
+    return json_values.dump({_UPGRADE_KEYS.get(name, name): value for name, value in plan._asdict().items() if value})
 
 
 def read_failsafe(text: str) -> Mapping[str, str] | None:

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.event_history import events, leader_change
-from pgctl.model.event_history.events import STOPS, Event, Journal, Refused
+from pgctl.model.event_history.events import STOPS, Event, EventHistory, WriteDowntime
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
@@ -146,10 +146,10 @@ _OF_LATER_RELEASE = Wording(
 )
 
 
-def describe(journal: Journal, event: Event) -> str:
+def describe(event_history: EventHistory, event: Event) -> str:
     """Returns what happened and why, what it cost, and who requested it."""
     sentences = (
-        _what_happened(journal, event),
+        _what_happened(event_history, event),
         _downtime(event),
         _loss(event),
         *side_effects(event),
@@ -158,15 +158,15 @@ def describe(journal: Journal, event: Event) -> str:
     return " ".join(filter(None, sentences))
 
 
-def of_failover(journal: Journal, event: Event) -> str:
+def of_failover(event_history: EventHistory, event: Event) -> str:
     """Returns how the alert of a failover begins."""
     former = f" from {event.source}" if event.source else ""
-    return f"failover{former} to {event.target or event.member} at {show_time(event)}. {describe(journal, event)}"
+    return f"failover{former} to {event.target or event.member} at {show_time(event)}. {describe(event_history, event)}"
 
 
-def document(journal: Journal, event: Event) -> dict[str, object]:
+def document(event_history: EventHistory, event: Event) -> dict[str, object]:
     """Returns the event for programs and for the status page: its stored fields, and its sentences as `text`."""
-    return events.to_mapping(event) | {"text": describe(journal, event)}
+    return events.to_mapping(event) | {"text": describe(event_history, event)}
 
 
 def show_time(event: Event) -> str:
@@ -185,9 +185,9 @@ def side_effects(event: Event) -> list[str]:
     return sentences
 
 
-def _what_happened(journal: Journal, event: Event) -> str:
+def _what_happened(event_history: EventHistory, event: Event) -> str:
     wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
-    fields = _fields(journal, event)
+    fields = _fields(event_history, event)
     if event.failed:
         error, _, hint = Failure.parse(event.failed)
         attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(fields)
@@ -198,11 +198,11 @@ def _what_happened(journal: Journal, event: Event) -> str:
     return next(usable).format_map(fields)
 
 
-def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
+def _fields(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
     """Returns the values that a sentence may name. None means unknown, and rules the sentence out."""
     target = event.target or event.member or "a member"
     starts = event.crashed or event.what == "restart"
-    previous = leader_change.previous_event(journal, event.member, event) if starts else None
+    previous = leader_change.previous_event(event_history, event.member, event) if starts else None
     was_stopped = previous is not None and previous.what in STOPS and not previous.failed
     return {
         "member": event.member or target,
@@ -217,7 +217,7 @@ def _fields(journal: Journal, event: Event) -> Mapping[str, str | None]:
         if event.ended_by == events.BY_AGENT_EXIT
         else event.ended_by or None,
         "stop_reason": leader_change.stop_reason(event),
-        "cause": _failover_cause(journal, event),
+        "cause": _failover_cause(event_history, event),
         "outage": "crashed" if event.crashed and not was_stopped else "was down",
         "restarted": "started again" if was_stopped else "restarted",
     }
@@ -234,11 +234,11 @@ def _ended_request(event: Event) -> str:
     return f"The request to {event.request} {event.member}{when}"
 
 
-def _failover_cause(journal: Journal, event: Event) -> str | None:
+def _failover_cause(event_history: EventHistory, event: Event) -> str | None:
     """Returns what led to an automatic failover, as the beginning of a sentence."""
     if event.what != "failover" or event.by or event.request:
         return None
-    cause = leader_change.cause(journal, event)
+    cause = leader_change.cause(event_history, event)
     begins_with_name = bool(event.source) and cause.startswith(event.source)
     return cause if begins_with_name else cause[:1].upper() + cause[1:]
 
@@ -266,11 +266,11 @@ def _downtime(event: Event) -> str | None:
     return "It is not known how long writes paused." if interrupts else None
 
 
-def _span(refused: Refused) -> str:
-    least = show_duration(refused.least)
-    if refused.most is None:
+def _span(refused: WriteDowntime) -> str:
+    least = show_duration(refused.min_s)
+    if refused.max_s is None:
         return f"at least {least}"
-    most = show_duration(refused.most)
+    most = show_duration(refused.max_s)
     return f"about {least}" if least == most else f"{least} to {most}"
 
 

@@ -39,17 +39,17 @@ AFTER_LEASE = "fence"
 """The same for a primary that its agent found stopped when the lease had run out."""
 
 
-class Refused(NamedTuple):
+class WriteDowntime(NamedTuple):
     """Bounds in seconds for the write downtime. The time is exact if both are equal."""
 
-    least: float
-    most: float | None
+    min_s: float
+    max_s: float | None
     """None if it is unknown when the refusal began."""
 
     @property
     def is_known(self) -> bool:
         """Whether either bound says anything."""
-        return self.least > 0 or self.most is not None
+        return self.min_s > 0 or self.max_s is not None
 
 
 class LostWal(NamedTuple):
@@ -85,7 +85,7 @@ class Event(NamedTuple):
     by: str = ""
     why: str = ""
     failed: str = ""
-    refused: Refused | None = None
+    refused: WriteDowntime | None = None
     lost: LostWal | None = None
     poolers: str = ""
     """The result of pausing the poolers."""
@@ -105,7 +105,7 @@ class Event(NamedTuple):
     """When that request would have been due, if it was scheduled."""
     ended_by: str = ""
     """Who cancelled or replaced that request."""
-    waited: Refused | None = None
+    waited: WriteDowntime | None = None
     """The part of `refused` that came after `at`: commits waited for synchronous standbys to connect."""
     noticed: bool = False
     """No rule did this, or no agent remembers it. `at` is when one found the result."""
@@ -126,7 +126,7 @@ class Reported(NamedTuple):
     """The leader's `Member.unit`. Hints need it when no member has a key any more."""
 
 
-class Journal(NamedTuple):
+class EventHistory(NamedTuple):
     """`known` is False when the key is absent or unreadable: then the event history begins again."""
 
     events: tuple[Event, ...] = ()
@@ -139,16 +139,18 @@ def stamp(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
-def added(journal: Journal, event: Event) -> Journal:
+def added(event_history: EventHistory, event: Event) -> EventHistory:
     """Returns the event history with that event in its place by time. One that has not begun stays as it is."""
-    if not journal.known or event in journal.events:
-        return journal
-    return journal._replace(events=trimmed(sorted((*journal.events, event), key=lambda each: each.at)))
+    if not event_history.known or event in event_history.events:
+        return event_history
+    return event_history._replace(events=trimmed(sorted((*event_history.events, event), key=lambda each: each.at)))
 
 
-def refusal(journal: Journal, member: str) -> Event | None:
+def refusal(event_history: EventHistory, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
-    last = next((event for event in reversed(journal.events) if event.what == "agent" and event.member == member), None)
+    last = next(
+        (event for event in reversed(event_history.events) if event.what == "agent" and event.member == member), None
+    )
     return last if last is not None and last.failed else None
 
 
@@ -227,7 +229,7 @@ def to_mapping(event: Event) -> dict[str, object]:
         written["timeline"] = event.timeline
     for key, span in (("refused_s", event.refused), ("waited_s", event.waited)):
         if span is not None:
-            written[key] = span.least if span.least == span.most else list(span)
+            written[key] = span.min_s if span.min_s == span.max_s else list(span)
     written |= {name: True for name in _FLAGS if getattr(event, name)}
     if event.lost is not None:
         written["lost_bytes"] = event.lost.size
@@ -236,10 +238,10 @@ def to_mapping(event: Event) -> dict[str, object]:
     return written
 
 
-def _refused(value: object) -> Refused | None:
+def _refused(value: object) -> WriteDowntime | None:
     spans = value if isinstance(value, list) and len(value) == 2 else [value, value]
     least, most = (json_values.seconds(each) for each in spans)
-    return None if least is None else Refused(least, most)
+    return None if least is None else WriteDowntime(least, most)
 
 
 def _lost(document: Mapping[str, object]) -> LostWal | None:
@@ -255,17 +257,17 @@ def read_list(value: object) -> tuple[Event, ...]:
 
 
 @lru_cache(maxsize=1)  # every cycle reads it, and it seldom changes
-def read(text: str) -> Journal:
+def read(text: str) -> EventHistory:
     """The event history in `events`; an empty one, not `known`, when it cannot be read."""
     document = json_values.mapping(json_values.load(text))
     if document is None:
-        return Journal()
+        return EventHistory()
     reported = json_values.fields(document.get("seen"))
     members = {name: json_values.text(at) or "" for name, at in json_values.fields(reported.get("members")).items()}
     seen = json_values.record(Reported, reported, members=members)
-    return Journal(read_list(document.get("events")), seen, known=bool(reported))
+    return EventHistory(read_list(document.get("events")), seen, known=bool(reported))
 
 
-def write(journal: Journal) -> str:
-    seen = {name: value for name, value in journal.reported._asdict().items() if value or name != "unit"}
-    return json_values.dump({"seen": seen, "events": [to_mapping(event) for event in journal.events]})
+def write(event_history: EventHistory) -> str:
+    seen = {name: value for name, value in event_history.reported._asdict().items() if value or name != "unit"}
+    return json_values.dump({"seen": seen, "events": [to_mapping(event) for event in event_history.events]})

@@ -10,8 +10,8 @@ from pgctl.model.event_history.events import (
     LEADER_CHANGES,
     STOPS,
     Event,
-    Journal,
-    Refused,
+    EventHistory,
+    WriteDowntime,
 )
 from pgctl.model.values.json_values import timestamp
 from pgctl.primitives.units import show_bytes, show_duration
@@ -53,9 +53,9 @@ def time_of(event: Event) -> datetime:
     return timestamp(event.at)[0] or datetime.min.replace(tzinfo=UTC)
 
 
-def previous_event(journal: Journal, member: str, event: Event) -> Event | None:
+def previous_event(event_history: EventHistory, member: str, event: Event) -> Event | None:
     """Returns what that member last did before the event."""
-    own = (each for each in journal.events if each.member == member and each.what not in _NO_CAUSE)
+    own = (each for each in event_history.events if each.member == member and each.what not in _NO_CAUSE)
     return max((each for each in own if time_of(each) < time_of(event)), key=time_of, default=None)
 
 
@@ -70,12 +70,12 @@ def probably_lost(member: str) -> str:
     return f"{member} stopped reporting (its host was probably lost)"
 
 
-def _own_account(journal: Journal, failover: Event) -> str | None:
+def _own_account(event_history: EventHistory, failover: Event) -> str | None:
     """Returns how the former leader says that its time as the primary ended. What it did after that is no cause."""
     former = failover.source
     promoted_at = time_of(failover)
-    own = sorted((each for each in journal.events if each.member == former and not each.failed), key=time_of)
-    longest = failover.refused.most if failover.refused else None
+    own = sorted((each for each in event_history.events if each.member == former and not each.failed), key=time_of)
+    longest = failover.refused.max_s if failover.refused else None
     stop = None
     for each in own:
         before = (promoted_at - time_of(each)).total_seconds()
@@ -95,7 +95,7 @@ def _own_account(journal: Journal, failover: Event) -> str | None:
     return f"the server on {former} was stopped" + (f" because {reason}" if reason else "")
 
 
-def cause(journal: Journal, event: Event) -> str:
+def cause(event_history: EventHistory, event: Event) -> str:
     """Returns who requested the change, or else what led to a failover. The text is empty if neither is known.
 
     The former leader's own report counts first, because it knows best why it stopped. The field `why` of a promotion is
@@ -113,17 +113,17 @@ def cause(journal: Journal, event: Event) -> str:
         return event.why if event.what == "upgrade" else ""
     stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
     seen = probably_lost(event.source) if stated_as_fact else event.cause
-    return _own_account(journal, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
+    return _own_account(event_history, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
 
 
-def downtime(refused: Refused | None) -> str:
+def downtime(refused: WriteDowntime | None) -> str:
     """Returns the write downtime in short: `0.4s`, `18s to 19s` or `15s or more`."""
     if refused is None or not refused.is_known:
         return UNKNOWN
-    if refused.most is None:
-        return f"{show_duration(refused.least, compact=True)} or more"
-    least = show_duration(refused.least, compact=True)
-    most = show_duration(refused.most, compact=True)
+    if refused.max_s is None:
+        return f"{show_duration(refused.min_s, compact=True)} or more"
+    least = show_duration(refused.min_s, compact=True)
+    most = show_duration(refused.max_s, compact=True)
     return least if least == most else f"{least} to {most}"
 
 

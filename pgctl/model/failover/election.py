@@ -125,7 +125,7 @@ def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
     return blocker(election, member, Assume.RECOVERS) is None
 
 
-def only_a_source(election: Election, member: PeerStatus) -> bool:
+def is_wal_donor(election: Election, member: PeerStatus) -> bool:
     """Returns whether that member may not be promoted, although its WAL is sound."""
     return blocker(election, member, Assume.STAYS_STANDBY) is None and not worth_waiting_for(election, member)
 

@@ -216,7 +216,7 @@ def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerSt
     each_has_every_commit = cluster.synchronous and not cluster.sync.quorum
     if each_has_every_commit and any(elections.blocker(after_promises, standby) is None for standby in standbys):
         return ()
-    return tuple(standby for standby in standbys if elections.only_a_source(election, standby) and not standby.tags.nostream)
+    return tuple(standby for standby in standbys if elections.is_wal_donor(election, standby) and not standby.tags.nostream)
 
 
 def _source_for(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:

@@ -13,8 +13,8 @@ SLOTS = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
-"""Of a live upgrade's plan. From 2 on `first` claims its data before it acquires the leader lock, and a server that follows
-another version admits clients read-only.
+"""Of a live upgrade's plan. From 2 on `new_primary` claims its data before it acquires the leader lock, and a server
+that follows another version admits clients read-only.
 """
 AUTOMATIC, FORCED = "automatic", "forced"
 """Kinds of fallback: the lost primary never accepted a write, or an operator gives up those that only it has."""
@@ -34,7 +34,7 @@ class Step(StrEnum):
     UPGRADING = "upgrading"
     """The new system identifier is recorded. The leader stops, and pg_upgrade fills the new data directory."""
     PUBLISHED = "published"
-    """The leader keeps all changes from now on. `first` turns its own data into a server of the new version."""
+    """The leader keeps all changes from now on. `new_primary` turns its own data into a server of the new version."""
     FOLLOWING = "following"
     """The new server runs and follows. The leader compares the data, stops, and hands over."""
     UPGRADED = "upgraded"
@@ -73,7 +73,7 @@ class UpgradePlan(NamedTuple):
 
     to: int = 0
     """0: none was ever requested."""
-    way: str = IN_PLACE
+    method: str = IN_PLACE
     step: str = Step.ORDERED
     leader: str = ""
     old: str = ""
@@ -81,7 +81,7 @@ class UpgradePlan(NamedTuple):
     by: str = ""
     fault: str = ""
     """Why the upgrade was given up, or why a live one is about to be."""
-    first: str = ""
+    new_primary: str = ""
     """Live: the standby that gets the new version, and is the leader afterwards."""
     copies: tuple[str, ...] = ()
     """Live: the standbys that clone the new version's server beside their own before the handover."""
@@ -89,16 +89,16 @@ class UpgradePlan(NamedTuple):
     """The members in `copies` that have finished."""
     former: int = 0
     """The previous major version; 0 if it was not recorded."""
-    back: str = ""
+    rollback_member: str = ""
     """Live: the member whose server of the former version is to follow the new one, so that the cluster can roll back."""
-    back_step: str = ""
+    rollback_step: str = ""
     """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
     format: int = 0
     """Live: `FORMAT`. An agent of an earlier release drops it, and so asks the others to do as it does."""
     claimed: bool = False
-    """Live: `first` may have accepted writes."""
+    """Live: `new_primary` may have accepted writes."""
     fallback: str = ""
-    """Live: AUTOMATIC or FORCED if `first` takes the cluster back, because `leader` was lost after the handover."""
+    """Live: AUTOMATIC or FORCED if `new_primary` takes the cluster back, because `leader` was lost after the handover."""
     timeline: int = 0
     """The old version's last timeline, from UPGRADED on; 0 if it was not recorded."""
 
@@ -118,19 +118,19 @@ class UpgradePlan(NamedTuple):
 
     @property
     def returns(self) -> bool:
-        """Whether this plan rolls back to the previous version, which `first` has kept."""
-        return self.back != "" and self.back == self.first
+        """Whether this plan rolls back to the previous version, which `new_primary` has kept."""
+        return self.rollback_member != "" and self.rollback_member == self.new_primary
 
     @property
     def keeper(self) -> str:
         """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
-        possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.back_step != Step.GIVEN_UP
-        return self.back if possible else ""
+        possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
+        return self.rollback_member if possible else ""
 
     @property
     def handed_over(self) -> bool:
-        """Whether the leader of a live upgrade has stopped for `first`, whose data is authoritative."""
-        return self.way == LIVE and self.step in (Step.UPGRADED, Step.DONE)
+        """Whether the leader of a live upgrade has stopped for `new_primary`, whose data is authoritative."""
+        return self.method == LIVE and self.step in (Step.UPGRADED, Step.DONE)
 
     @property
     def unclaimed(self) -> bool:
@@ -140,11 +140,11 @@ class UpgradePlan(NamedTuple):
     @property
     def can_fall_back(self) -> bool:
         """Whether `leader` may still have the data that it handed over, and nobody has given that up."""
-        return self.handed_over and self.back_step != Step.GIVEN_UP
+        return self.handed_over and self.rollback_step != Step.GIVEN_UP
 
-    def apart(self, member: str) -> bool:
+    def is_upgrade_subscriber(self, member: str) -> bool:
         """Whether this member's server follows one of another version: it is ineligible."""
-        first = self.way == LIVE and self.revocable and self.first == member and self.step != Step.ORDERED
+        first = self.method == LIVE and self.revocable and self.new_primary == member and self.step != Step.ORDERED
         return first or (self.keeper != "" and self.keeper == member)
 
     def knows(self, identifier: str | None, upgraded_from: str) -> bool:
@@ -155,7 +155,7 @@ class UpgradePlan(NamedTuple):
         """Whether that member's server, with such data, is closed to clients although it is out of recovery."""
         if self.keeper == member and identifier == self.old:
             return True
-        if not self.open or self.way != LIVE or self.first != member:
+        if not self.open or self.method != LIVE or self.new_primary != member:
             return False
         if self.revocable:
             return not self.fault and self.old != "" and upgraded_from == self.old
@@ -163,35 +163,37 @@ class UpgradePlan(NamedTuple):
 
     def stops(self, member: str) -> bool:
         """Whether that member stops its server to upgrade it in place."""
-        return self.open and self.way == IN_PLACE and self.leader == member and self.step != Step.ORDERED
+        return self.open and self.method == IN_PLACE and self.leader == member and self.step != Step.ORDERED
 
     def awaits_commit(self, identifier: str | None) -> bool:
         """Whether such data was upgraded in place, and is about to become the cluster's."""
-        return self.open and self.way == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
+        return self.open and self.method == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
 
     def keeps(self, slot: str) -> bool:
         """Whether a server of another version gets its changes through this slot."""
-        return self.way == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
+        return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
 
     def turned(self, step: Step) -> "UpgradePlan":
         """The plan for the opposite direction. Turning it twice restores the direction."""
         return self._replace(
-            to=self.former, former=self.to, leader=self.first, first=self.leader, old=self.new, new=self.old,
+            to=self.former, former=self.to, leader=self.new_primary, new_primary=self.leader, old=self.new, new=self.old,
             step=step, fault="", copies=(), copied=(), claimed=False, fallback="",
         )  # fmt: skip
 
     def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
         """The plan by which the former leader's data is authoritative again: that of a rollback which has handed over."""
-        return self.turned(Step.UPGRADED)._replace(back=self.leader, back_step="", format=FORMAT, fallback=kind, fault=why)
+        return self.turned(Step.UPGRADED)._replace(
+            rollback_member=self.leader, rollback_step="", format=FORMAT, fallback=kind, fault=why
+        )
 
     def abandoned(self, why: str) -> "UpgradePlan | None":
         """The plan once the old version's data is to stay the cluster's; None if that is settled already.
 
         A live upgrade only gets an error: its leader has yet to remove what it keeps for the new version.
         """
-        if not self.revocable or (self.way == LIVE and self.fault):
+        if not self.revocable or (self.method == LIVE and self.fault):
             return None
-        return self.failed(why) if self.way == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
+        return self.failed(why) if self.method == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
 
     def failed(self, why: str) -> "UpgradePlan":
         """The plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""

@@ -72,7 +72,7 @@ class Tags(NamedTuple):
     published: Mapping[str, object] = nothing()
     """The tags as stored in the member key, custom ones included."""
 
-    def apart(self) -> "Tags":
+    def excluded(self) -> "Tags":
         """The tags of a member that takes no part in the cluster for now, whatever is configured."""
         off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
         kept = {key: value for key, value in self.published.items() if key not in _OF_A_PART}

@@ -55,7 +55,7 @@ def unit(cluster: Cluster | None, name: str = "", of: str = AGENT) -> str:
     if member is not None and (member.unit or of == AGENT) and member.version == _SHARED_VERSION:
         published: tuple[str, ...] = (member.unit,)
     else:
-        published = (*(each.unit for each in cluster.members), cluster.journal.reported.unit)
+        published = (*(each.unit for each in cluster.members), cluster.event_history.reported.unit)
     # Debian names a cluster of Patroni VERSION-CLUSTER, and runs it by that instance of a template.
     is_debians = of == PATRONI and re.fullmatch(r"\d\d-\w+", cluster.scope)
     plain_names = (each for each in published if re.fullmatch(r"\w[\w:.@-]*", each))  # people paste them into a shell

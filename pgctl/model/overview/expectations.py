@@ -43,7 +43,7 @@ def of_member(cluster: Cluster, member: Member, answer: PeerStatus | None = None
     remote = cluster.settings.standby_cluster
     if is_leader and remote is None:
         return Expected.PRIMARY
-    if cluster.upgrade.apart(member.name):
+    if cluster.upgrade.is_upgrade_subscriber(member.name):
         return Expected.OTHER_VERSION
     runs_without_stream = member.state == State.RUNNING and not membership.is_streaming(member)
     if runs_without_stream and member.delayed_by > 0:

@@ -85,33 +85,33 @@ def shell_word(word: str) -> str:
 # --- limits that must not be lower on a standby than on its primary -------------------------------------------------
 
 
-def shrinking(member: Member | None) -> tuple[str, ...]:
+def limits_to_lower(member: Member | None) -> tuple[str, ...]:
     """The limits that the member's next restart is to lower."""
-    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _shrinks(each))
+    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _lowers_limit(each))
 
 
-def may_shrink(member: Member) -> bool:
+def may_lower_limits(member: Member) -> bool:
     """Whether the member's next restart is to lower a limit, or it does not say what is pending."""
-    return member.pending_restart and (not member.pending_restart_reason or bool(shrinking(member)))
+    return member.pending_restart and (not member.pending_restart_reason or bool(limits_to_lower(member)))
 
 
-def lowers(leader: Member | None) -> tuple[str, ...]:
+def limits_lowered_by_leader(leader: Member | None) -> tuple[str, ...]:
     """The limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
-    return () if leader is None or waiting(leader) else shrinking(leader)
+    return () if leader is None or blocked_limits(leader) else limits_to_lower(leader)
 
 
-def waiting(member: Member | None) -> tuple[str, ...]:
+def blocked_limits(member: Member | None) -> tuple[str, ...]:
     """The lowered limits that the member cannot have yet."""
     return tuple(each.name for each in (member.pending_restart_reason if member else ()) if each.waits)
 
 
 def is_due(cluster: Cluster, member: Member) -> bool:
     """Whether a restart is pending that brings something, now or after the leader's."""
-    stuck = bool(waiting(cluster.leader_member)) or member.state == State.RESTORED or member.delayed_by > 0
-    return member.pending_restart and not (stuck and in_vain(member.pending_restart_reason))
+    stuck = bool(blocked_limits(cluster.leader_member)) or member.state == State.RESTORED or member.delayed_by > 0
+    return member.pending_restart and not (stuck and are_all_blocked(member.pending_restart_reason))
 
 
-def without_futile(cluster: Cluster, member: Member) -> Member:
+def without_useless_restart(cluster: Cluster, member: Member) -> Member:
     """Returns the member as people are shown it: a restart is pending only if `restart --pending` would make it."""
     is_futile = member.pending_restart and not is_due(cluster, member)
     return member._replace(pending_restart=False, pending_restart_reason=()) if is_futile else member
@@ -124,21 +124,23 @@ def held_by_remote_primary(cluster: Cluster) -> str | None:
     return f"a restart would not lower {', '.join(held)}, because the remote primary has more" if held else None
 
 
-def _shrinks(change: PendingParameter) -> bool:
+def _lowers_limit(change: PendingParameter) -> bool:
     try:
         return change.name in NOT_BELOW_PRIMARY and parse_int(change.new) < parse_int(change.old)
     except ValueError:
         return False
 
 
-def in_vain(changes: Iterable[PendingParameter]) -> bool:
+def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
     """Whether there are changes, and a restart would bring none of them now."""
     return {each.waits for each in changes} == {True}
 
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
     """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
-    return bool(waiting(cluster.member(name))) and not (cluster.leader_member and may_shrink(cluster.leader_member))
+    return bool(blocked_limits(cluster.member(name))) and not (
+        cluster.leader_member and may_lower_limits(cluster.leader_member)
+    )
 
 
 # --- whether a member has had its turn ------------------------------------------------------------------------------
@@ -177,7 +179,7 @@ def changes(member: Member) -> frozenset[tuple[str, str]]:
     """Returns the name and new value of each pending change that a standby can try first. It cannot try a lowered limit."""
     if member.pending_restart and not member.pending_restart_reason:
         return frozenset({UNNAMED_CHANGE})
-    return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _shrinks(each))
+    return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _lowers_limit(each))
 
 
 def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
@@ -202,8 +204,8 @@ def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
     """
     standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
     leader = [each for each in members if each.name == cluster.leader_name]
-    is_named_by_standbys = bool(leader) and UNNAMED_CHANGE in changes(leader[0]) and any(map(shrinking, standbys))
-    if not leader or not (lowers(leader[0]) or is_named_by_standbys):
+    is_named_by_standbys = bool(leader) and UNNAMED_CHANGE in changes(leader[0]) and any(map(limits_to_lower, standbys))
+    if not leader or not (limits_lowered_by_leader(leader[0]) or is_named_by_standbys):
         return (*standbys, *leader)
     early = [each for each in standbys if changes(each)]
     return (*early, *leader, *standbys)

@@ -39,12 +39,12 @@ def progress(cluster: Cluster) -> str | None:
 def lost_primary(cluster: Cluster) -> str | None:
     """Says how the cluster gets a leader again if the member that it was handed over to is gone; None if that is not so."""
     plan = cluster.upgrade
-    if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.first) is not None:
+    if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.new_primary) is not None:
         return None
     if cluster.member(plan.leader) is None or not (plan.open or plan.keeper):
         return None
-    how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.first} has"
-    lost = f"{plan.first} is lost with PostgreSQL {plan.to}"
+    how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.new_primary} has"
+    lost = f"{plan.new_primary} is lost with PostgreSQL {plan.to}"
     return f"{lost}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.features.backups import BackupState
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
@@ -65,7 +65,7 @@ class Cluster(NamedTuple):
     history: History = History()
     timeline_claim: TimelineClaim = TimelineClaim()
     failsafe: Mapping[str, str] | None = None
-    journal: Journal = Journal()
+    event_history: EventHistory = EventHistory()
     upgrade: UpgradePlan = UpgradePlan()
     revisions: Mapping[str, Revision] = MappingProxyType({})
     """Key name under the cluster's path → revision; absent keys are absent."""

@@ -61,9 +61,9 @@ def silent(cluster: Cluster) -> dict[str, str]:
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
     slots = {slot_name(member.name) for member in cluster.members}
     if ownerless := [slot for slot in cluster.status.retain_slots if slot not in slots]:
-        named = (name for event in cluster.journal.events for name in (event.member, event.source, event.target))
+        named = (name for event in cluster.event_history.events for name in (event.member, event.source, event.target))
         leaders = (line.leader for line in cluster.history.lines)
-        past = {slot_name(name): name for name in (*named, *cluster.journal.reported.members, *leaders, *urls) if name}
+        past = {slot_name(name): name for name in (*named, *cluster.event_history.reported.members, *leaders, *urls) if name}
         for slot in ownerless:
             urls.setdefault(past.get(slot, slot), "")
     return {name: url for name, url in urls.items() if name and name.lower() not in registered}
@@ -76,7 +76,7 @@ def last_leader(cluster: Cluster) -> str:
     claim = cluster.timeline_claim
     is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
     unreported = claim.member if is_unreported else None
-    return cluster.leader_name or unreported or cluster.journal.reported.leader or cluster.sync.leader or promoted
+    return cluster.leader_name or unreported or cluster.event_history.reported.leader or cluster.sync.leader or promoted
 
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:

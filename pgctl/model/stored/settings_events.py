@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Mapping
 
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.settings import settings_table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -34,30 +34,30 @@ def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> 
     return ", ".join(events.changes(before, after))[:_LONGEST]
 
 
-def recorded(journal: Journal, before: Cluster, written: Mapping[str, object], at: str, by: str) -> Journal:
+def recorded(event_history: EventHistory, before: Cluster, written: Mapping[str, object], at: str, by: str) -> EventHistory:
     """Returns the present event history with the change that replaced the settings of the reading `before`."""
-    if not journal.known or before.config is None:
-        return journal
+    if not event_history.known or before.config is None:
+        return event_history
     former = digest(before.config)
     present = digest(written)
     if present != former:
         event = Event(at, "settings", by=by, why=changed_names(before.config, written))
-        is_first = journal.reported.config == former
-        journal = _with_event(journal, event, is_first=is_first)
+        is_first = event_history.reported.config == former
+        event_history = _with_event(event_history, event, is_first=is_first)
         if is_first:
-            journal = journal._replace(reported=journal.reported._replace(config=present))
+            event_history = event_history._replace(reported=event_history.reported._replace(config=present))
     paused = settings_table.read(written, before.settings)[0].pause
     if paused != before.settings.pause:
         event = Event(at, "pause" if paused else "resume", by=by)
-        journal = _with_event(journal, event, is_first=journal.reported.pause != paused)
-        journal = journal._replace(reported=journal.reported._replace(pause=paused))
-    return journal
+        event_history = _with_event(event_history, event, is_first=event_history.reported.pause != paused)
+        event_history = event_history._replace(reported=event_history.reported._replace(pause=paused))
+    return event_history
 
 
-def _with_event(journal: Journal, event: Event, *, is_first: bool) -> Journal:
+def _with_event(event_history: EventHistory, event: Event, *, is_first: bool) -> EventHistory:
     """Adds the event. Unless it `is_first`, it takes the place of the one that the leader has written for that change."""
-    kept = list(journal.events)
+    kept = list(event_history.events)
     last = next((each for each in reversed(kept) if each.what == event.what), None)
     if not is_first and last is not None and not last.by and last.why in ("", event.why):
         kept.remove(last)
-    return journal._replace(events=events.trimmed(sorted((*kept, event), key=lambda each: each.at)))
+    return event_history._replace(events=events.trimmed(sorted((*kept, event), key=lambda each: each.at)))

@@ -34,7 +34,7 @@ def pair_id(token: tuple[str, str]) -> str:
 
 def run(context: CommandContext, source: str, token: tuple[str, str]) -> None:
     """Pairs this host's cluster with that of `source`, unless the token has done so. Raises PgctlError unless it streams."""
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     pair = cluster.settings.pair
     if pair is None or pair.id != pair_id(token):
         _check_standby(cluster)
@@ -82,7 +82,7 @@ def _use_token(context: CommandContext, source: str, secret: str, name: str, add
 
 def _store(context: CommandContext, pair: Pair) -> None:
     """Writes the record. The leader's next cycle follows the partner, and takes its settings."""
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     _check_standby(cluster)
     if former := cluster.settings.pair:
         pair = pair._replace(abandoned_timeline=former.abandoned_timeline)
@@ -96,7 +96,7 @@ def _await_stream(context: CommandContext, pair: Pair) -> None:
     deadline = context.deadline(_STREAMS_WITHIN)
     replayed = 0
     while context.clock.now() < deadline:
-        link = roles.read_link(context, context.read_cluster(journal=False), pair)
+        link = roles.read_link(context, context.read_cluster(event_history=False), pair)
         if link is not None and readiness.is_broken(link):
             hint = f"Check the network between the sites, or make a new pair. {_NEW_TOKEN}"
             raise PeerError(f"{pair.partner} does not confirm the pair", detail=link.failure, hint=hint)

@@ -262,7 +262,7 @@ def _await(context: CommandContext, cluster: Cluster, within: float, reached: Ca
     """Polls until `reached` holds. Returns None if time is up, or if this cluster waits for a partner that is silent."""
     deadline = context.deadline(within)
     while context.clock.now() < deadline:
-        now = context.read_cluster(cluster.scope, journal=False)
+        now = context.read_cluster(cluster.scope, event_history=False)
         pair = now.settings.pair
         link = None if pair is None else read_link(context, now, pair)
         if pair is not None and link is not None:

@@ -137,7 +137,7 @@ class _Standby(Origin):
         hosts.use_file_of_agent(self._context)
         began_as_one = "standby_cluster" in json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
         try:
-            cluster = self._context.read_cluster(journal=False)
+            cluster = self._context.read_cluster(event_history=False)
         except PgctlError:
             if began_as_one:
                 return True
@@ -282,7 +282,7 @@ class OfServer(_Standby):
     def finish(self) -> None:
         """A later run keeps the source of the first one, so it must not report success for another."""
         super().finish()
-        followed = self._context.read_cluster(journal=False).settings.standby_cluster
+        followed = self._context.read_cluster(event_history=False).settings.standby_cluster
         if followed is None or (followed.host, followed.port or 5432) != self._place:
             hint = "`pgctl show-config` has its source in standby_cluster. To start over, run `pgctl leave` first."
             raise RequestRefused(f"this host has a cluster already, which does not follow {self._source}", hint=hint)

@@ -27,8 +27,8 @@ _TROUBLE_EVERY = 5.0
 _PROXIES_EVERY = 5.0
 _UNTIL_RENEWED = Backoff(5.0, 5.0)
 _OF_ETCD = ("store", "store-alarm", "vote")
-_VOTES_WITHIN = Seconds(2.0)
-_VOTES_GOOD_FOR = 1.0
+_ETCD_POLL_WITHIN = Seconds(2.0)
+_ETCD_POLL_GOOD_FOR = 1.0
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
@@ -45,9 +45,14 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.has_own_etcd = True
-        services.published_state.renew_votes = care.renew_votes
+        services.published_state.renew_dcs_poll = care.renew_dcs_poll
         yield Task(
-            "etcd members", care.read_votes, _TROUBLE_EVERY, _members_with_keys, delay=_TROUBLE_EVERY, covered_by=_OF_ETCD
+            "etcd members",
+            care.read_etcd_members,
+            _TROUBLE_EVERY,
+            _members_with_keys,
+            delay=_TROUBLE_EVERY,
+            covered_by=_OF_ETCD,
         )
         yield Task(
             "etcd leader",
@@ -78,7 +83,7 @@ def _version_of_settings(view: View) -> object:
 
 
 class HostCare:
-    """Each public method but `renew_votes` is the work of one task, and raises PgctlError."""
+    """Each public method but `renew_dcs_poll` is the work of one task, and raises PgctlError."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
@@ -86,23 +91,25 @@ class HostCare:
         self._state = services.published_state
         self._kept_etcd: tuple[Mapping[str, object], EtcdMembers] | None = None
 
-    def read_votes(self) -> float:
+    def read_etcd_members(self) -> float:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
-        votes = self._poll_votes()
-        admission.name_etcd_hosts(self._own(), votes)
-        return _TROUBLE_EVERY if len(votes) == 2 or any(vote.problem for vote in votes) else _EVERY
+        etcd_members = self._poll_etcd()
+        admission.name_etcd_hosts(self._own(), etcd_members)
+        return (
+            _TROUBLE_EVERY if len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members) else _EVERY
+        )
 
-    def renew_votes(self) -> None:
+    def renew_dcs_poll(self) -> None:
         """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""
-        if self._services.clock.now() - self._state.votes_at > _VOTES_GOOD_FOR or not self._state.votes:
+        if self._services.clock.now() - self._state.dcs_polled_at > _ETCD_POLL_GOOD_FOR or not self._state.etcd_members:
             with suppress(PgctlError):
-                self._poll_votes()
+                self._poll_etcd()
 
-    def _poll_votes(self) -> tuple[EtcdStatus, ...]:
-        votes = self._etcd().poll(_VOTES_WITHIN)
-        self._state.votes = votes
-        self._state.votes_at = self._services.clock.now()
-        return votes
+    def _poll_etcd(self) -> tuple[EtcdStatus, ...]:
+        etcd_members = self._etcd().poll(_ETCD_POLL_WITHIN)
+        self._state.etcd_members = etcd_members
+        self._state.dcs_polled_at = self._services.clock.now()
+        return etcd_members
 
     def renew(self) -> None:
         try:

@@ -139,7 +139,7 @@ def _store(url: str, scope: str) -> StoreSection:
 def obstacles_in_store(context: CommandContext, section: StoreSection) -> Iterator[Obstacle]:
     """Yields an obstacle if the DCS already has this cluster. Raises StoreUnreachable if it does not answer."""
     with closing(ClusterStore(factory.open_store(section, context.clock), section.scope)) as store:
-        found = store.read(budget=context.budget(), journal=False).revisions
+        found = store.read(budget=context.budget(), event_history=False).revisions
     if found:
         yield Obstacle(
             f"the DCS has a cluster {section.scope} already",

@@ -152,7 +152,7 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
-            cluster = context.read_cluster(journal=False)
+            cluster = context.read_cluster(event_history=False)
         member = cluster.member(name) if cluster else None
         if cluster is None or member is None:
             context.clock.sleep(_POLL_INTERVAL)

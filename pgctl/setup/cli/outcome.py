@@ -33,7 +33,7 @@ def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode
 
 
 def _has_standby_for_commits(context: CommandContext, before: Cluster) -> bool:
-    now = context.read_cluster(before.scope, journal=False)
+    now = context.read_cluster(before.scope, event_history=False)
     standbys = (member for member in now.members if member.name != now.leader_name)
     return any(member.state != State.RESTORED and sync_eligibility.may_confirm(now, member) for member in standbys)
 
@@ -59,7 +59,7 @@ def check_primary(context: CommandContext, member: Member) -> None:
 
 def check_proxies(context: CommandContext, name: str) -> None:
     """Raises PgctlError unless the cluster's proxies, if it has any, lead a client on this host to the primary."""
-    proxy = context.read_cluster(journal=False).settings.proxy
+    proxy = context.read_cluster(event_history=False).settings.proxy
     if proxy is None or name not in proxy.hosts:
         return
     postgres = build.postgres(Reader(load.ctl_document(hosts.LAYOUT.configuration)[0]), "")
@@ -67,7 +67,7 @@ def check_proxies(context: CommandContext, name: str) -> None:
     def attempt() -> None:
         if proxy.virtual_address and len(proxy.hosts) > 1:
             _check_one_holder(context, proxy)
-        for fault in proxy_faults.of_connections(postgres, context.read_cluster(journal=False), name):
+        for fault in proxy_faults.of_connections(postgres, context.read_cluster(event_history=False), name):
             hint = f"To see why: {fault.remedy}. {_FIREWALLS}"
             raise PgctlError(f"the proxies are set up, but {fault.problem}", detail=fault.evidence, hint=hint)
 
@@ -76,7 +76,7 @@ def check_proxies(context: CommandContext, name: str) -> None:
 
 
 def _check_one_holder(context: CommandContext, proxy: Proxy) -> None:
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     settled = context.clock.now() + _ADDRESS_SETTLES
     while context.clock.now() < settled:
         context.clock.sleep(_POLL_INTERVAL)

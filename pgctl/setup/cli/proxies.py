@@ -98,7 +98,7 @@ def needed(context: CommandContext, wanted: Wanted, *, is_member: bool) -> Proxy
     if is_member:
         hosts.use_file_of_agent(context)
         with suppress(StoreUnreachable, NoSuchCluster):  # the steps may have to start them; `install` checks again
-            present = context.read_cluster(journal=False).settings.proxy
+            present = context.read_cluster(event_history=False).settings.proxy
     return wanted.over(present or Proxy())
 
 
@@ -125,7 +125,7 @@ def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> No
 
     With options, every member checks its host before anything changes, and the command waits until all have followed.
     """
-    cluster, text = context.read_cluster(journal=False), host.required_text(hosts.LAYOUT.configuration)
+    cluster, text = context.read_cluster(event_history=False), host.required_text(hosts.LAYOUT.configuration)
     if wanted.proxy is False:
         _take_back(context, cluster, ask=ask)
         return
@@ -172,7 +172,7 @@ def _take_back(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
 
 def await_others(context: CommandContext, own: str) -> None:
     """Waits until the proxies of the other reachable hosts follow the setting. Raises PgctlError."""
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     proxy = proxy_host.stored(cluster)
     others = [each for each in cluster.members if each.name in proxy.hosts and each.name != own]
     proxy_members.wait(context, cluster.scope, proxy_members.following(context, others, proxy))
@@ -201,4 +201,4 @@ def forget(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> N
         return proxy._replace(hosts={name: address for name, address in proxy.hosts.items() if name not in names})
 
     if cluster.settings.proxy and not cluster.settings.proxy.hosts.keys().isdisjoint(names):
-        proxy_host.change(context, context.read_cluster(cluster.scope, journal=False), without)
+        proxy_host.change(context, context.read_cluster(cluster.scope, event_history=False), without)

@@ -75,7 +75,7 @@ def _write_settings(context: CommandContext, cluster: Cluster, wanted: Callable[
             return cluster
         store = context.store(cluster.scope)
         written = store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget())
-        cluster = context.read_cluster(cluster.scope, journal=False)
+        cluster = context.read_cluster(cluster.scope, event_history=False)
         if isinstance(written, Applied):
             return cluster
         if context.clock.now() > deadline:
@@ -140,7 +140,7 @@ def follow(context: CommandContext) -> None:
     applied_drain: Drain | None = None
     while host.text_of(layout.configuration) == text:
         try:
-            cluster = context.read_cluster(journal=False)
+            cluster = context.read_cluster(event_history=False)
             if not stored(cluster).hosts or standing.is_removed(layout):
                 context.print_message("this host is to have no proxies, so they are removed")
                 host.Worker(layout).run(services.removal(layout, by_follower=True))

@@ -96,7 +96,7 @@ def wait(context: CommandContext, scope: str, members: Sequence[Member], with_be
 
     deadline = context.deadline(_FOLLOW_WITHIN)
     while members:
-        proxy = proxy_host.stored(context.read_cluster(scope, journal=False))
+        proxy = proxy_host.stored(context.read_cluster(scope, event_history=False))
         late = ", ".join(each.member for each in _ask(context, members, proxy) if not has_followed(each))
         if not late:
             context.print_message(f"The change has been applied on {show_list([each.name for each in members])} too.")

@@ -38,12 +38,14 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
     former = (view.server.version or 0) // 10000
     identifier = view.server.system_identifier or ""
     plan = UpgradePlan(request.to, request.way, leader=view.me, old=identifier, by=command.requested_by, former=former)
-    if plan.way == LIVE:
+    if plan.method == LIVE:
         wanted = request.first
         first, copies = parts.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
-        plan = plan._replace(first=first, copies=copies, back=view.me if request.way_back else "", format=FORMAT)
+        plan = plan._replace(
+            new_primary=first, copies=copies, rollback_member=view.me if request.way_back else "", format=FORMAT
+        )
     return _POSSIBLE if request.dry_run else _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
 
 
@@ -67,7 +69,9 @@ def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -
         return Reply(409, why)
     by = command.requested_by or "an operator"
     lost = view.cluster.upgrade
-    plan = lost.fallen_back(FORCED, f"{lost.first} was lost with PostgreSQL {lost.to}, and {by} gave it up")._replace(by=by)
+    plan = lost.fallen_back(FORCED, f"{lost.new_primary} was lost with PostgreSQL {lost.to}, and {by} gave it up")._replace(
+        by=by
+    )
     return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
 
 
@@ -98,10 +102,10 @@ def end_rollback(executor: CommandExecutor, command: Command[None], view: View) 
     if not was_read(view):
         return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
     plan = view.cluster.upgrade
-    has_rollback = plan.keeper or (plan.back_step and plan.fault)
+    has_rollback = plan.keeper or (plan.rollback_step and plan.fault)
     if view.cluster.leader_name != view.me or plan.step != Step.DONE or not has_rollback:
         return None
-    ended = plan._replace(back_step=Step.GIVEN_UP, fault="", by=command.requested_by)
+    ended = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=command.requested_by)
     reply = _write(executor, view.cluster, ended, f"{plan.keeper} gets PostgreSQL {plan.to}")
     return reply if plan.keeper else None
 
@@ -127,7 +131,7 @@ def _former_version(cluster: Cluster, view: View) -> Upstream:
         raise Refused(409, "no member keeps a former version that follows")
     member = cluster.member(MemberName(plan.keeper))
     server = upstreams.upstream_of(view, member, slot=False) if member is not None else None
-    if plan.back_step != Step.FOLLOWING or server is None:
+    if plan.rollback_step != Step.FOLLOWING or server is None:
         raise Refused(409, f"{plan.keeper} does not follow" + (f": {plan.fault}" if plan.fault else ""))
     return server
 

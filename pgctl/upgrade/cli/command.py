@@ -193,7 +193,7 @@ def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     )
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
-    question = f"Give up what only {cluster.upgrade.first} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
+    question = f"Give up what only {cluster.upgrade.new_primary} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
     _agree(context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force)
     major_run.request(context, cluster, operations.FALL_BACK, DryRun(False), former)
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))

@@ -14,7 +14,7 @@ from pgctl.verdict.reading import Reading
 def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a rollback path that was requested with a live upgrade, and does not work."""
     plan = cluster.upgrade
-    if plan.fault and plan.back_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
+    if plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
         yield Finding(
             problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
         )
@@ -26,8 +26,8 @@ def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if note is None:
         return
     if upgrade_status.lost_primary(cluster) is not None:
-        remedy = f"start {plan.first} again, or roll back with `{reading.command('upgrade', '--back')}`"
-        yield Finding(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.first, Severity.ERROR)
+        remedy = f"start {plan.new_primary} again, or roll back with `{reading.command('upgrade', '--back')}`"
+        yield Finding(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.new_primary, Severity.ERROR)
     else:
         cancel = f", or cancel it with `{reading.command('upgrade', '--cancel')}`" if plan.revocable else ""
         remedy = f"wait until it has ended{cancel}"

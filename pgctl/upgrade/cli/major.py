@@ -58,7 +58,7 @@ def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     """A line for each phase that has been reached, in their order."""
     if plan.step == Step.GIVEN_UP:
         return
-    if plan.way == LIVE:
+    if plan.method == LIVE:
         yield from _describe_live(plan, cluster)
         return
     steps = (Step.ORDERED, Step.UPGRADING, Step.UPGRADED, Step.DONE)
@@ -77,17 +77,19 @@ def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
 def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     lines = {
         Step.ORDERED: f"{plan.leader} publishes all tables, and keeps their changes for PostgreSQL {plan.to}.",
-        Step.PUBLISHED: f"{plan.first} is converted to PostgreSQL {plan.to}, while {plan.leader} keeps serving clients.",
-        Step.FOLLOWING: f"{plan.first} runs PostgreSQL {plan.to}. It is promoted once its rows and schema are compared.",
-        Step.UPGRADED: f"{plan.first} becomes the leader with PostgreSQL {plan.to}.",
-        Step.DONE: f"{plan.first} accepts writes with PostgreSQL {plan.to}.",
+        Step.PUBLISHED: f"{plan.new_primary} is converted to PostgreSQL {plan.to}, while {plan.leader} keeps "
+        "serving clients.",
+        Step.FOLLOWING: f"{plan.new_primary} runs PostgreSQL {plan.to}. It is promoted once its rows and schema "
+        "are compared.",
+        Step.UPGRADED: f"{plan.new_primary} becomes the leader with PostgreSQL {plan.to}.",
+        Step.DONE: f"{plan.new_primary} accepts writes with PostgreSQL {plan.to}.",
     }
     if (lost := upgrade_status.lost_primary(cluster)) is not None:
         yield lost
     elif plan.fault and plan.revocable:
         yield f"The upgrade is being given up: {plan.fault}"
     elif plan.step == Step.FOLLOWING and plan.copying:
-        yield f"{plan.first} runs PostgreSQL {plan.to}, and its data are copied to {', '.join(plan.copying)}."
+        yield f"{plan.new_primary} runs PostgreSQL {plan.to}, and its data are copied to {', '.join(plan.copying)}."
     else:
         yield lines[Step(plan.step)]
     if plan.step == Step.DONE:
@@ -165,8 +167,8 @@ def forecast_cancel(cluster: Cluster) -> Forecast:
     steps = [
         f"The {'rollback' if plan.returns else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
     ]
-    if plan.apart(plan.first) and not plan.returns:
-        steps.append(f"{plan.first} is cloned from it, and becomes a standby again.")
+    if plan.is_upgrade_subscriber(plan.new_primary) and not plan.returns:
+        steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
     return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
 
 
@@ -222,7 +224,7 @@ def follows(cluster: Cluster) -> set[str]:
 def missing(cluster: Cluster) -> set[str]:
     """Returns the members that do not follow the new version yet, as a standby or as a subscriber with the former one."""
     plan, late = cluster.upgrade, {str(member.name) for member in standbys(cluster)} - follows(cluster)
-    settled = plan.keeper and (plan.back_step == Step.FOLLOWING or plan.fault)
+    settled = plan.keeper and (plan.rollback_step == Step.FOLLOWING or plan.fault)
     return late - {plan.keeper} if settled else late
 
 

@@ -124,7 +124,7 @@ def _phases(now: Cluster, requested: UpgradePlan) -> Iterable[str]:
 
 
 def _again(scope: str, requested: UpgradePlan) -> str:
-    which = "--back" if requested.returns else f"--to {requested.to}{' --in-place' if requested.way == IN_PLACE else ''}"
+    which = "--back" if requested.returns else f"--to {requested.to}{' --in-place' if requested.method == IN_PLACE else ''}"
     return f"pgctl upgrade {scope} {which}"
 
 
@@ -133,7 +133,7 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
-    if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
+    if plan.step == Step.DONE and plan.rollback_step and not plan.returns:  # also if the rollback was given up already
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
     results = member_operations.send(context, cluster.members, operations.FINISH, None)

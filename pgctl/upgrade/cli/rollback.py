@@ -34,7 +34,7 @@ def promise(cluster: Cluster, former: int, keep: bool) -> str:
 
 def phases(plan: UpgradePlan) -> Iterator[str]:
     """Yields the state of the rollback, once the new version serves."""
-    if plan.keeper and plan.back_step == Step.FOLLOWING:
+    if plan.keeper and plan.rollback_step == Step.FOLLOWING:
         yield f"{plan.keeper} keeps PostgreSQL {plan.former}, and receives all changes for a rollback."
     elif plan.keeper and plan.fault:
         yield f"{plan.keeper} keeps PostgreSQL {plan.former}, but does not receive the changes: {plan.fault}"
@@ -62,7 +62,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         "Unlogged tables are empty afterwards.",
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
-    missing = None if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
+    missing = None if plan.keeper and plan.rollback_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
     problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies, plan.keeper))))
     return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
 
@@ -70,11 +70,11 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
 def forecast_fallback(cluster: Cluster) -> Forecast:
     """Returns the forecast of a rollback without a leader, whose last writes the former version may lack."""
     plan = cluster.upgrade
-    loss = f"what {plan.first} has written, and {plan.leader} has not received"
+    loss = f"what {plan.new_primary} has written, and {plan.leader} has not received"
     steps = (
         f"{plan.leader} is promoted with PostgreSQL {plan.former}. The cluster loses {loss}.",
         "Sequences are moved past the values in their columns. Materialized views may be stale.",
-        f"If {plan.first} returns, its data are set aside, and it becomes a standby.",
+        f"If {plan.new_primary} returns, its data are set aside, and it becomes a standby.",
     )
     return Forecast(
         "return", steps, WritesWait(f"Writes will resume when {plan.leader} is promoted."), f"The cluster loses {loss}."

@@ -103,7 +103,7 @@ def handed_over_to_new_version(view: ReadView) -> bool:
 def about_to_lead_new_version(view: ReadView) -> bool:
     """This lasts only a moment: the former leader has stopped its server, and its data is no longer the cluster's."""
     found = live.open_plan(view)
-    return found.step == Step.UPGRADED and found.first == view.me and view.cluster.leader_name == found.leader
+    return found.step == Step.UPGRADED and found.new_primary == view.me and view.cluster.leader_name == found.leader
 
 
 @fact(
@@ -140,7 +140,7 @@ def upgrade_job_needless(view: ReadView) -> bool:
 
 @fact("the cluster was handed over to the data here, which is not claimed yet", "no data is to be claimed here", show_plan)
 def upgrade_unclaimed(view: ReadView) -> bool:
-    return view.cluster.upgrade.unclaimed and view.cluster.upgrade.first == view.me
+    return view.cluster.upgrade.unclaimed and view.cluster.upgrade.new_primary == view.me
 
 
 @fact("this member may acquire the leader lock next", "this member is not about to acquire the leader lock")
@@ -159,9 +159,9 @@ def new_version_lost(view: ReadView) -> bool:
 
 @fact("the cluster falls back to the major version here", "the cluster does not fall back to this member", show_plan)
 def falls_back_here(view: ReadView) -> bool:
-    return fallback.under_way(view) and view.cluster.upgrade.first == view.me
+    return fallback.under_way(view) and view.cluster.upgrade.new_primary == view.me
 
 
 @fact("the cluster falls back to a member that is present", "the cluster falls back to no member that is present", show_plan)
 def fallback_awaited(view: ReadView) -> bool:
-    return fallback.under_way(view) and view.cluster.member(view.cluster.upgrade.first) is not None
+    return fallback.under_way(view) and view.cluster.member(view.cluster.upgrade.new_primary) is not None

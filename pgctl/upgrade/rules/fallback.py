@@ -47,7 +47,7 @@ def blocker(view: ReadView) -> str | None:
         return "a member with the same version may still take over; try again in some seconds"
     if not awaited_in_vain(view):
         return f"{view.me} does not have the data of the former version"
-    return f"{found.first} still accepts writes in failsafe mode" if failsafe.promised(view) else None
+    return f"{found.new_primary} still accepts writes in failsafe mode" if failsafe.promised(view) else None
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
@@ -57,10 +57,10 @@ def begin(view: ReadView) -> Plan:
     """For the former leader: falls back if that loses nothing, and else says how an operator can."""
     found = view.cluster.upgrade
     if found.unclaimed and not found.fallback:
-        why = f"{found.first} did not take over with PostgreSQL {found.to}, and has accepted no write"
+        why = f"{found.new_primary} did not take over with PostgreSQL {found.to}, and has accepted no write"
         return Plan((in_place.write(view, found.fallen_back(AUTOMATIC, why)),), view.memory, 0.0, why, alarm=True)
     how = f"`pgctl upgrade {view.cluster.scope} --back` falls back to PostgreSQL {found.former}, and loses them"
-    return replace(lead_actions.wait_soon(view), reason=f"{found.first} may have accepted writes: {how}", alarm=True)
+    return replace(lead_actions.wait_soon(view), reason=f"{found.new_primary} may have accepted writes: {how}", alarm=True)
 
 
 def claim(view: ReadView) -> Plan:

@@ -42,7 +42,7 @@ _ANY = 2**63
 def open_plan(view: ReadView) -> UpgradePlan:
     """The plan of the upgrade in place that is under way; an empty one if there is none."""
     found = view.cluster.upgrade
-    return found if found.open and found.way == IN_PLACE else UpgradePlan()
+    return found if found.open and found.method == IN_PLACE else UpgradePlan()
 
 
 def blocker(view: ReadView) -> str | None:
@@ -63,7 +63,7 @@ def general_blocker(view: ReadView, found: UpgradePlan) -> str | None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return parts.stops_writes(view.cluster, found.copies, found.first)
+    return parts.stops_writes(view.cluster, found.copies, found.new_primary)
 
 
 def lagging(view: ReadView) -> str | None:
@@ -202,7 +202,7 @@ def leader_serves(view: ReadView) -> bool:
 def made_live(view: ReadView) -> bool:
     """Whether the last live upgrade made this member's data from the cluster's."""
     found = view.cluster.upgrade
-    return found.first == view.me and found.old != "" and view.server.upgraded_from == found.old
+    return found.new_primary == view.me and found.old != "" and view.server.upgraded_from == found.old
 
 
 def never_served(view: ReadView) -> bool:
@@ -219,7 +219,12 @@ def handed_over_here(view: ReadView) -> bool:
     Not data that followed for a rollback: it may have what a failover has lost.
     """
     found, control = view.cluster.upgrade, view.server.control
-    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me or found.fallback:
+    if (
+        found.revocable
+        or (found.method, found.leader) != (LIVE, view.me)
+        or found.rollback_member == view.me
+        or found.fallback
+    ):
         return False
     stopped = not view.server.running and control is not None and control.state == "shut down"
     return stopped and found.old != "" and view.server.system_identifier == found.old
@@ -228,7 +233,7 @@ def handed_over_here(view: ReadView) -> bool:
 def _rollback_ended_here(view: ReadView) -> bool:
     """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
     found = view.cluster.upgrade
-    return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
+    return found.leader == view.me and found.rollback_step == Step.GIVEN_UP and not found.fault
 
 
 def _left_behind(view: ReadView) -> bool:

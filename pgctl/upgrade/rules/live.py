@@ -67,13 +67,13 @@ MOST_KEPT = 16 * 1024**3
 def open_plan(view: ReadView) -> UpgradePlan:
     """The plan of the live upgrade that is under way; an empty one if there is none."""
     found = view.cluster.upgrade
-    return found if found.open and found.way == LIVE else UpgradePlan()
+    return found if found.open and found.method == LIVE else UpgradePlan()
 
 
 def is_first(view: ReadView) -> bool:
     """Whether this member is to get, or has, the new version, and nothing has failed."""
     found = open_plan(view)
-    return found.revocable and not found.fault and found.first == view.me
+    return found.revocable and not found.fault and found.new_primary == view.me
 
 
 def clones_here(view: ReadView) -> bool:
@@ -108,15 +108,16 @@ def blocker(view: ReadView) -> str | None:
     found, cluster = open_plan(view), view.cluster
     if why := in_place.general_blocker(view, found):
         return why
-    if (first := cluster.member(found.first)) is None:
-        return f"{found.first}, which was to get the new version, is gone"
+    if (first := cluster.member(found.new_primary)) is None:
+        return f"{found.new_primary}, which was to get the new version, is gone"
     if found.returns and (first.timeline or 0) <= (view.server.timeline or 0):
         return (
-            f"{found.first} does not yet run on a later timeline than {view.me}, and could not take over; try again shortly"
+            f"{found.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
+            "try again shortly"
         )
     if gone := [name for name in found.copies if cluster.member(name) is None]:
         return f"{', '.join(gone)}, which was to clone the new version, is gone"
-    return too_far_behind(view, found.first) or failure(view)
+    return too_far_behind(view, found.new_primary) or failure(view)
 
 
 def slots(view: ReadView) -> tuple[Slot, ...]:
@@ -150,7 +151,7 @@ def needless(view: ReadView) -> str | None:
             return "another leader is requested, which can do that too"
         case BuildUpgrade() | FollowUpgrade() if not follows and in_place.leader_serves(view):
             return over
-        case WatchUpgrade() if found.step == Step.UPGRADED and found.first == view.me:
+        case WatchUpgrade() if found.step == Step.UPGRADED and found.new_primary == view.me:
             return over if view.leads else None  # nothing may delay the leader lock
         case WatchUpgrade() if not (follows and in_place.leader_serves(view)):
             return "there is no primary to follow"
@@ -173,12 +174,12 @@ def next_job(view: ReadView) -> Job | None:
         return UnpublishUpgrade()
     if found.step == Step.ORDERED:
         return PublishUpgrade()
-    member = view.cluster.member(found.first)
+    member = view.cluster.member(found.new_primary)
     first = upstreams.upstream_of(view, member, slot=False) if member is not None else None
     if found.step != Step.FOLLOWING or found.copying or first is None:
         return None
     timeout = view.settings.stop_timeout
-    keep, conf = found.back != "" and not found.returns, upstreams.primary_conf(view)
+    keep, conf = found.rollback_member != "" and not found.returns, upstreams.primary_conf(view)
     return HandOverUpgrade(by=found.by, first=first, conf=conf, timeout=timeout, keep_former=keep, returns=found.returns)
 
 
@@ -203,7 +204,7 @@ def next_step(view: ReadView) -> Plan:
         return reconcile.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     if job is None or failure(view):
-        waits_for = f"{', '.join(found.copying)} clones" if found.copying else f"{found.first} gets"
+        waits_for = f"{', '.join(found.copying)} clones" if found.copying else f"{found.new_primary} gets"
         return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
     return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
 
@@ -216,9 +217,9 @@ def hand_over(view: ReadView) -> Plan:
         WriteInitialize(found.new, view.cluster.revision("initialize")),
     ]
     if view.settings.synchronous:
-        written.append(WriteSync(SyncState(found.first), view.cluster.revision("sync")))
+        written.append(WriteSync(SyncState(found.new_primary), view.cluster.revision("sync")))
     released = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
-    return Plan((*written, *released), reason=f"to {found.first}")
+    return Plan((*written, *released), reason=f"to {found.new_primary}")
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
@@ -279,7 +280,7 @@ def _copy(view: ReadView) -> Plan:
         others = tuple(name for name in found.copied if name != view.me)
         known = found._replace(copied=(*others, view.me) if having else others)
         return reconcile.add(plan, in_place.write(view, known), wake_in=0.0)
-    member = view.cluster.member(found.first)
+    member = view.cluster.member(found.new_primary)
     first = upstreams.upstream_of(view, member) if member is not None else None
     if first is None:
         return lead_actions.follow_soon(view)

@@ -51,7 +51,7 @@ def observe(view: View) -> FormerVersion:
     if not was_read(view):
         return view.recall(FormerVersion)
     found, last = view.cluster.upgrade, view.recall(FormerVersion)
-    if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
+    if not found.keeper or found.rollback_step != Step.FOLLOWING or found.new_primary != view.me:
         return FormerVersion()
     reached = min((at for slot in live.slots(view) if (at := slot.confirmed_flush_lsn)), default=None)
     return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
@@ -68,7 +68,7 @@ def stalled(view: ReadView) -> bool:
 def is_over(view: ReadView) -> bool:
     """Whether this leader has to end the rollback, or to remove what it kept for it."""
     found = view.cluster.upgrade
-    to_clear_up = found.step == Step.DONE and found.back != "" and found.back_step == Step.GIVEN_UP
+    to_clear_up = found.step == Step.DONE and found.rollback_member != "" and found.rollback_step == Step.GIVEN_UP
     return to_clear_up or blocker(view) is not None
 
 
@@ -77,8 +77,8 @@ def blocker(view: ReadView) -> str | None:
     found = view.cluster.upgrade
     if not found.keeper or found.step != Step.DONE:
         return None
-    if found.first != view.me:
-        return f"{view.me} is the leader now, and has not kept the changes that {found.first} kept for {found.keeper}"
+    if found.new_primary != view.me:
+        return f"{view.me} is the leader now, and has not kept the changes that {found.new_primary} kept for {found.keeper}"
     return live.too_far_behind(view, found.keeper)
 
 
@@ -89,14 +89,16 @@ def keep(view: ReadView) -> Plan:
     """For the former leader. The plan shows a failure, and the agent tries again after a while."""
     found, leader, retries = view.cluster.upgrade, upstreams.leader_upstream(view), view.recall(Retries)
     if why := live.failure(view):
-        noted = () if found.fault == why else (in_place.write(view, found._replace(back_step="", fault=why)),)
+        noted = () if found.fault == why else (in_place.write(view, found._replace(rollback_step="", fault=why)),)
         later = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + AGAIN_AFTER))))
         return reconcile.add(reconcile.quiet(later), *noted, reason=why, alarm=True)
-    if live.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
-        return reconcile.add(reconcile.quiet(view), in_place.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
+    if live.done(view, FollowUpgrade) and (found.rollback_step != Step.FOLLOWING or found.fault):
+        return reconcile.add(
+            reconcile.quiet(view), in_place.write(view, found._replace(rollback_step=Step.FOLLOWING, fault=""))
+        )
     if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
-    if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
+    if found.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.add(reconcile.quiet(view), *_drop_slots(view), *live.watch(view))
     if view.now < retries.retry_at:
         return reconcile.quiet(view)
@@ -135,17 +137,19 @@ def doubt(view: ReadView) -> Plan:
     """
     found = view.cluster.upgrade
     why = "it has made no progress for a minute"
-    return reconcile.add(reconcile.leading(view), in_place.write(view, found._replace(back_step="", fault=why)), reason=why)
+    return reconcile.add(
+        reconcile.leading(view), in_place.write(view, found._replace(rollback_step="", fault=why)), reason=why
+    )
 
 
 def end(view: ReadView) -> Plan:
     """For the leader, beside its reconciliation: writes down the reason, then removes what was kept."""
     plan, found = reconcile.leading(view), view.cluster.upgrade
     if why := blocker(view):
-        ended = found._replace(back_step=Step.GIVEN_UP, fault=why)
+        ended = found._replace(rollback_step=Step.GIVEN_UP, fault=why)
         return reconcile.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)
     if live.done(view, UnpublishUpgrade):
-        return reconcile.add(plan, in_place.write(view, found._replace(back="")))
+        return reconcile.add(plan, in_place.write(view, found._replace(rollback_member="")))
     if live.failure(view):
         return replace(plan, wake_in=lead_actions.SOON)
     return reconcile.add(plan, StartJob(UnpublishUpgrade()))

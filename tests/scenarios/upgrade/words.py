@@ -64,7 +64,8 @@ def word(effect: object) -> str | None:
         case effects.StartJob(jobs.FollowUpgrade(conf=conf) as follow) if conf.read_only:
             return f"StartJob {follow.name} read-only, commits wait for {conf.sync_names}"
         case effects.WriteUpgrade(plan) if plan.claimed or plan.fallback:
-            return f"WriteUpgrade {plan.step} to {plan.first} {'claimed' if plan.claimed else f'{plan.fallback} fallback'}"
+            how = "claimed" if plan.claimed else f"{plan.fallback} fallback"
+            return f"WriteUpgrade {plan.step} to {plan.new_primary} {how}"
         case effects.WriteUpgrade(plan) if plan.copied:
             return f"WriteUpgrade {plan.step} copied {','.join(plan.copied)}" + (f": {plan.fault}" if plan.fault else "")
     return None

@@ -128,7 +128,7 @@ def _plain_fault(record: Record) -> ActBegan | None:
 def each_event_once(record: Record) -> Seen:
     """The journal tells of the leader there is, of each promotion once, and of nothing twice."""
     assert record.end is not None
-    journal = record.end.journal
+    journal = record.end.event_history
     if journal.reported.leader != record.end.holder:
         yield f"the journal tells of {journal.reported.leader or 'nobody'}, the key is held by {record.end.holder}"
     leading = [event for event in journal.events if event.what in LEADER_CHANGES]
@@ -263,7 +263,7 @@ def plain_fault_is_explained(record: Record) -> Seen:
     ending = next((each for each in since if each.event.refused and _opening(record, each) == opening), None)
     # A clean stop leaves no sign of the last commit, and no agent has seen this one.
     unwatched = fault.kind == "kill agent" and opening.member == fault.member
-    if ending is None or (ending.event.refused.most is None and not unwatched):
+    if ending is None or (ending.event.refused.max_s is None and not unwatched):
         yield f"no event has the downtime after {fault.kind}: {ending}"
         return
     text = ending.text if ending.event.what == "failover" else " ".join(each.text for each in since)

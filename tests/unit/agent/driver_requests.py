@@ -6,7 +6,7 @@ from typing import Any
 from pgctl.ha.types import effects
 from pgctl.ha.types.effects import RenewLease, Request
 from pgctl.ha.types.jobs import Stop
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
@@ -36,7 +36,7 @@ SAMPLES: dict[str, Any] = {
     "value": "", "document": {}, "request": FailoverRequest(), "reason": "", "member": Member(ME), "conf": ServerConfig(),
     "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
     "sync": SyncState(), "arm": True, "writable": False, "ping": Ping("a", "", ""), "deadline": Instant(0),
-    "journal": Journal(), "claim": TimelineClaim(2, "a"),
+    "event_history": EventHistory(), "claim": TimelineClaim(2, "a"),
     "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None, "postmaster": Postmaster(99, 1.0),
 }  # fmt: skip
 

@@ -9,7 +9,7 @@ from pgctl.config.sections import RestSection
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.event_history.events import Event, EventHistory, WriteDowntime
 from pgctl.model.members.member import Member, MemberName, PendingParameter
 from pgctl.model.server.server_state import DiskSpace, ServerState
 from pgctl.model.settings.settings_table import Settings
@@ -97,12 +97,14 @@ def at(ago: float) -> str:
     return datetime.fromtimestamp(CLOCK.wall() - ago, UTC).isoformat(timespec="milliseconds")
 
 
-def journal(leader: str, *names: str) -> Journal:
+def event_history(leader: str, *names: str) -> EventHistory:
     """A young cluster's, with a failover an hour ago."""
     joined = [Event(at(90000 + place), "joined", name) for place, name in enumerate((*names, *names, *names))]
-    failover = Event(at(3700), "failover", leader, names[-1], leader, 3, refused=Refused(0.3, 2.1), why="the leader is gone")
+    failover = Event(
+        at(3700), "failover", leader, names[-1], leader, 3, refused=WriteDowntime(0.3, 2.1), why="the leader is gone"
+    )
     started = [Event(at(1200), "settings", leader, why="max_connections 100 -> 200", by="alice (from 127.0.0.1)")]
-    return Journal((*joined, failover, *started), known=True)
+    return EventHistory((*joined, failover, *started), known=True)
 
 
 def cluster(*names: str, leader: str | None, settings: Settings | None = None, **changes: object) -> Cluster:
@@ -125,7 +127,7 @@ def cluster(*names: str, leader: str | None, settings: Settings | None = None, *
     held = None if leader is None else Leader(MemberName(leader), Revision(5))
     found = Cluster(
         "prod", held, members, "7000000000000000001", settings or Settings(), {"ttl": 30}, Status(END),
-        journal=journal(leader or names[0], *names),
+        event_history=event_history(leader or names[0], *names),
     )  # fmt: skip
     return found._replace(**changes)
 
@@ -170,7 +172,7 @@ def store_away(agent: Agent) -> None:
 
 def leaderless(agent: Agent) -> None:
     """Standbys wait, for the one that was synchronous with the leader is gone too."""
-    found = cluster("a", "c", leader=None, journal=journal("b", "a", "b", "c"))
+    found = cluster("a", "c", leader=None, event_history=event_history("b", "a", "b", "c"))
     found = found._replace(status=Status(END, retain_slots=("b",)), failsafe={"b": "http://10.0.0.2:8008/patroni"})
     found = changed(found, "c", receive_lsn=Lsn(END - 3 * GB), replay_lsn=Lsn(END - 3 * GB))
     agent.sees(cluster("a", "b", "c", leader="b"), server=own_standby(), ago=95)

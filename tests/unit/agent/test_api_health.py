@@ -104,7 +104,9 @@ def test_a_path_that_asks_for_nothing_known_is_no_health(path: str) -> None:
 
 @pytest.mark.parametrize("paused_without_store", [False, True])
 def test_a_server_that_follows_another_major_version_is_neither_primary_nor_replica(paused_without_store: bool) -> None:
-    kept = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
+    kept = UpgradePlan(
+        17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a", rollback_step=Step.FOLLOWING
+    )
     known = cluster("b", upgrade=kept)
     found = snapshot(primary(), None if paused_without_store else known, settings=PAUSED)
     memory = found.view.memory._replace(cluster=known)

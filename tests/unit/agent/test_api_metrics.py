@@ -56,10 +56,10 @@ def test_the_votes_of_etcd_where_it_runs_on_the_clusters_hosts() -> None:
         EtcdStatus("b", "", version="3.4.23", size=1024),
         EtcdStatus("c", "", "timed out"),
     )
-    text = metrics.render(replace(found, votes=votes), NOW)
+    text = metrics.render(replace(found, etcd_members=votes), NOW)
     assert 'pgctl_etcd_info{scope="prod",name="a",version="3.4.23"} 1\n' in text
     wanted = {"pgctl_etcd_votes": "3", "pgctl_etcd_votes_silent": "1", "pgctl_etcd_size_bytes": "2048"}
-    assert wanted.items() <= samples(replace(found, votes=votes)).items()
+    assert wanted.items() <= samples(replace(found, etcd_members=votes)).items()
 
 
 def test_nothing_known_is_still_a_valid_page() -> None:

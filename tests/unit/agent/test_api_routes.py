@@ -13,7 +13,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.event_history.events import Event, EventHistory, WriteDowntime
 from pgctl.model.members.member import PendingParameter, ScheduledRestart
 from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, WalSender
 from pgctl.model.settings.settings_table import Settings, SyncMode
@@ -281,9 +281,9 @@ def all_stream(reading: Cluster) -> Cluster:
 
 
 def test_events_are_those_of_the_journal() -> None:
-    event = Event("2026-01-01T00:00:00+00:00", "failover", "b", "a", "b", 3, refused=Refused(1.0, 2.5))
+    event = Event("2026-01-01T00:00:00+00:00", "failover", "b", "a", "b", 3, refused=WriteDowntime(1.0, 2.5))
     earlier = Event("2025-12-31T23:59:59+00:00", "start", "c")  # of a member whose clock is behind
-    reading = cluster()._replace(journal=Journal((event, earlier), known=True))
+    reading = cluster()._replace(event_history=EventHistory((event, earlier), known=True))
     shown = body(snapshot(standby(), reading), "/events")
     texts = [each.pop("text") for each in shown]
     assert shown == [events.to_mapping(each) for each in (earlier, event)] and texts[0] == "The server on c was started."

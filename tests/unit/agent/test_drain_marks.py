@@ -32,8 +32,8 @@ def test_a_request_beside_the_drain_of_c(leader, path, body, status, marked):
 def test_the_begin_and_the_end_of_a_drain_are_in_the_event_history_once():
     client = CommandClient()
     client.write("leader", "b")
-    client.write("events", events.write(events.Journal(known=True)))
+    client.write("events", events.write(events.EventHistory(known=True)))
     for step in ("begin", "begin", "complete", "end", "end"):
         assert client.order("POST", "/drain", BEGIN | {"step": step}).status == 200
-    recorded = client.executor.read_cluster().journal.events
+    recorded = client.executor.read_cluster().event_history.events
     assert [(event.what, event.target) for event in recorded] == [("drain", "a"), ("undrain", "a")]

@@ -45,7 +45,7 @@ def client() -> CommandClient:
 
 @pytest.mark.parametrize("path", ["/restart", "/reinitialize"])
 def test_a_server_that_follows_another_major_version_takes_no_orders(client: CommandClient, path: str) -> None:
-    kept = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a")
+    kept = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a")
     cluster = (view().cluster or Cluster("prod"))._replace(upgrade=kept)
     answer = client.order("POST", path, {}, replace(view(), cluster=cluster))
     assert answer is not None and answer.status == 503 and "`pgctl upgrade --finish`" in answer.body

@@ -17,7 +17,7 @@ from pgctl.agent.api.members import Heard, Members
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
@@ -73,7 +73,10 @@ def overview(agent: Agent) -> Any:
 def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
     site.well(agent)
     assert "votes" not in overview(agent)
-    agent.state.votes = (EtcdStatus("a", "https://a:2379", version="3.4.23"), EtcdStatus("b", "https://b:2379", "timed out"))
+    agent.state.etcd_members = (
+        EtcdStatus("a", "https://a:2379", version="3.4.23"),
+        EtcdStatus("b", "https://b:2379", "timed out"),
+    )
     votes = overview(agent)["votes"]
     assert votes["text"] == "etcd 3.4.23: 2 members, b is unreachable, no other may fail"
     assert [(each["name"], each["problem"]) for each in votes["each"]] == [("a", ""), ("b", "timed out")]
@@ -141,7 +144,7 @@ def test_a_host_that_was_lost_before_the_page_was_opened_has_a_lower_bound(agent
 
 def test_a_member_has_been_unreachable_at_least_since_it_left_the_dcs() -> None:
     gone = Event((readings.NOW - timedelta(seconds=47)).isoformat(), "gone", "c")
-    known = readings.read(cluster("a", "b", leader="a", journal=Journal((gone,))))
+    known = readings.read(cluster("a", "b", leader="a", event_history=EventHistory((gone,))))
     heard = Heard(silent_since={"c": Instant(998)})
     assert api_overview._silence(known, heard, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
 
@@ -158,7 +161,7 @@ def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:
 def test_the_page_has_the_members_of_etcd_polled(agent: Agent) -> None:
     site.well(agent)
     polled = threading.Event()
-    agent.state.renew_votes = polled.set
+    agent.state.renew_dcs_poll = polled.set
     deadline = site.CLOCK.now() + PATIENCE
     while not polled.is_set() and site.CLOCK.now() < deadline:  # the page does not wait long for the poll to begin
         overview(agent)
@@ -240,7 +243,7 @@ def test_lag_in_seconds_is_since_when_the_leader_was_further() -> None:
 
 def test_a_silent_member_has_its_own_name() -> None:
     """Not that of its slot, which is all that is left in the store."""
-    reading = cluster("a", "b", leader="b", journal=site.journal("b", "a", "pg-frankfurt-01"))
+    reading = cluster("a", "b", leader="b", event_history=site.event_history("b", "a", "pg-frankfurt-01"))
     gone = reading._replace(status=Status(END, retain_slots=("a", "pg_frankfurt_01")))
     assert membership.silent(gone) == {"pg-frankfurt-01": ""}
 

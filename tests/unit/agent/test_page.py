@@ -14,7 +14,7 @@ import pytest
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.config.sections import Credentials
 from pgctl.model.documents import tags
-from pgctl.model.event_history.events import Event, Journal, Refused
+from pgctl.model.event_history.events import Event, EventHistory, WriteDowntime
 from pgctl.model.members.member import MemberName
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -145,7 +145,7 @@ def test_a_switchover_is_shown_while_it_is_scheduled_and_while_it_runs(page: Bro
 
 
 def test_who_has_a_vote_in_etcd_and_does_not_answer(page: Browser, agent: Agent) -> None:
-    agent.state.votes = (EtcdStatus("a", "", version="3.4.23"), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
+    agent.state.etcd_members = (EtcdStatus("a", "", version="3.4.23"), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
     page.open(f"http://{agent.address}/ui")
     page.wait_for(HEADLINE, lambda text: text == "Writes: yes")
     shown = page.evaluate(TEXT)
@@ -161,8 +161,10 @@ def test_whatever_a_name_holds_is_text_and_nobody_else_is_asked(page: Browser, a
     more = first._replace(
         name=MemberName("d"), api_url="javascript:alert(1)", tags=tags.read({"zone": "<b>\x1b[31m\u202eeast"})
     )
-    event = Event("2026-01-01T00:00:00+00:00", "failover", odd, "b", odd, 3, refused=Refused(0.5, 2.0), by="<svg onload=x>")
-    agent.sees(cluster._replace(members=(first, leader, last, more), journal=Journal((event,), known=True)))
+    event = Event(
+        "2026-01-01T00:00:00+00:00", "failover", odd, "b", odd, 3, refused=WriteDowntime(0.5, 2.0), by="<svg onload=x>"
+    )
+    agent.sees(cluster._replace(members=(first, leader, last, more), event_history=EventHistory((event,), known=True)))
     page.open(f"http://{agent.address}/ui")
     page.wait_for(TEXT, lambda text: f"{odd}: </script>" in text)
     shown = page.evaluate(TEXT)

@@ -26,18 +26,18 @@ def test_a_refusal_is_recorded_once_and_ends_when_the_agent_runs(tmp_path):
     section = local.read(str(path), {}, only_for_dcs=True).store
     with closing(factory.open_store(section, SystemClock())) as opened:
         store = ClusterStore(opened, "prod")
-        store.write_journal(site.journal("a", "a", "b"), expect=0, budget=PATIENCE)
+        store.write_event_history(site.event_history("a", "a", "b"), expect=0, budget=PATIENCE)
         readings = []
         for _ in range(2):
             with pytest.raises(ConfigError):
                 program.run(str(path), {})
             readings.append(store.read(budget=PATIENCE))
         assert readings[0].revision("events") == readings[1].revision("events")
-        assert "postgresql.listen" in events.refusal(readings[1].journal, "b").failed
+        assert "postgresql.listen" in events.refusal(readings[1].event_history, "b").failed
 
         published = SimpleNamespace(last_cluster=readings[1])
         refusal.task(SimpleNamespace(name="b", store=store, clock=SystemClock(), published_state=published)).work()
-        assert events.refusal(store.read(budget=PATIENCE).journal, "b") is None
+        assert events.refusal(store.read(budget=PATIENCE).event_history, "b") is None
 
 
 @pytest.mark.parametrize("agent_runs", [True, False])
@@ -51,8 +51,8 @@ def test_a_second_agent_records_no_refusal_of_the_member(tmp_path, agent_runs):
         if agent_runs:
             api.listen()
         store = ClusterStore(opened, "prod")
-        store.write_journal(site.journal("a", "a", "b"), expect=0, budget=PATIENCE)
+        store.write_event_history(site.event_history("a", "a", "b"), expect=0, budget=PATIENCE)
         store.write_member(Member("b", api_url=f"http://127.0.0.1:{api.getsockname()[1]}/patroni"), ttl=600, budget=PATIENCE)
         with pytest.raises(ConfigError):
             program.run(str(path), {})
-        assert (events.refusal(store.read(budget=PATIENCE).journal, "b") is None) is agent_runs
+        assert (events.refusal(store.read(budget=PATIENCE).event_history, "b") is None) is agent_runs

@@ -7,7 +7,7 @@ import pytest
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal, Serving
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal.history import History, HistoryLine
 from pgctl.model.wal.timelines import Switch, TimelineHistory
@@ -53,4 +53,4 @@ def test_what_the_dcs_knows():
         Event(at, "failover", timeline=6, failed="x"),
     )
     history = History((HistoryLine(1, 10, "after LSN"), HistoryLine(3, 11, PROMOTED, at)), True)
-    assert served.known(Cluster("prod", history=history, journal=Journal(events))) == ((4, 100), (2, 100))
+    assert served.known(Cluster("prod", history=history, event_history=EventHistory(events))) == ((4, 100), (2, 100))

@@ -4,13 +4,13 @@ import pytest
 
 from pgctl.cli.context import local_user
 from pgctl.model.event_history import events, leader_change
-from pgctl.model.event_history.events import Event, Journal, LostWal, Refused
+from pgctl.model.event_history.events import Event, EventHistory, LostWal, WriteDowntime
 from pgctl.model.wal.history import SKIPPED_REASON
 
 KEPT = "nothing (all acknowledged commits kept)"
 GUESS = "a stopped reporting (its host was probably lost)"
 FAILOVER = Event("2030-01-02T00:00:20+00:00", "failover", "b", "a", "b", 3, why="it has the most WAL")
-HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refused=Refused(18.1, 19.1))
+HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refused=WriteDowntime(18.1, 19.1))
 
 
 @pytest.mark.parametrize(
@@ -31,11 +31,11 @@ def test_commits_are_said_to_be_kept_only_where_that_is_proven(synchronous, lost
 
 def test_the_cause_is_what_happened_and_never_the_election():
     stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="lead.20", why="the sentence of the rule")
-    assert leader_change.cause(Journal(), FAILOVER) == "a lost the leader lock"
-    assert leader_change.cause(Journal((stop,)), HOST_LOST) == (
+    assert leader_change.cause(EventHistory(), FAILOVER) == "a lost the leader lock"
+    assert leader_change.cause(EventHistory((stop,)), HOST_LOST) == (
         "the server on a was stopped because its agent could not renew the leader lock in the DCS in time"
     )
-    assert leader_change.cause(Journal((stop,)), HOST_LOST._replace(by="al")) == "requested by al"
+    assert leader_change.cause(EventHistory((stop,)), HOST_LOST._replace(by="al")) == "requested by al"
 
 
 @pytest.fixture
@@ -64,10 +64,10 @@ def test_timelines_can_be_limited(failed_over, only):
 def test_the_former_leaders_account_is_the_stop_that_ended_its_time_as_the_primary():
     stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="cut.20")
     start = Event("2030-01-02T00:00:12+00:00", "start", "a", rule="cut.50")
-    assert "could not reach the DCS" in leader_change.cause(Journal((stop, start)), HOST_LOST)
-    assert leader_change.cause(Journal((stop, start._replace(refused=Refused(2, 2)))), HOST_LOST) == GUESS
+    assert "could not reach the DCS" in leader_change.cause(EventHistory((stop, start)), HOST_LOST)
+    assert leader_change.cause(EventHistory((stop, start._replace(refused=WriteDowntime(2, 2)))), HOST_LOST) == GUESS
     for no_cause in ({"failed": "it was left running"}, {"at": "2030-01-01T00:00:00Z"}, {"at": "2030-01-03T00:00:00Z"}):
-        assert leader_change.cause(Journal((stop._replace(**no_cause),)), HOST_LOST) == GUESS
+        assert leader_change.cause(EventHistory((stop._replace(**no_cause),)), HOST_LOST) == GUESS
 
 
 def test_a_timeline_that_was_only_claimed_has_no_row(failed_over):

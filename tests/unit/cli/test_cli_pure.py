@@ -12,7 +12,7 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.overview import pictures
 from pgctl.model.reports.peer_status import PeerStatus
@@ -246,7 +246,7 @@ def test_the_phases_of_a_switchover_appear_in_their_order_although_member_keys_l
     def demoted(at: str) -> Event:
         return Event(at, "demotion", "a", poolers=f"paused at {at}")
 
-    before = cluster("a", primary("a"), standby("b"))._replace(journal=Journal((demoted("2026-01-01"),)))
+    before = cluster("a", primary("a"), standby("b"))._replace(event_history=EventHistory((demoted("2026-01-01"),)))
     reports = {"recent_events": (demoted("2026-01-02"),)}
     readings = [
         before,

@@ -32,7 +32,7 @@ def test_history_for_people_and_programs(prod: FakeCluster) -> None:
     }
 
 
-def write_journal(prod: FakeCluster) -> None:
+def write_event_history(prod: FakeCluster) -> None:
     prod.put(
         "events",
         {
@@ -62,7 +62,7 @@ def write_journal(prod: FakeCluster) -> None:
 
 
 def test_events_for_people_newest_last_and_by_time(prod: FakeCluster) -> None:
-    write_journal(prod)
+    write_event_history(prod)
     assert prod.run("history", "--events").stdout.splitlines() == [
         "2030-01-01 00:00:00 UTC  bootstrap    a created the cluster.",
         "2030-01-02 00:00:01 UTC  pause        Maintenance mode was turned on, so there is no automatic failover. "
@@ -74,7 +74,7 @@ def test_events_for_people_newest_last_and_by_time(prod: FakeCluster) -> None:
 
 
 def test_events_for_programs(prod: FakeCluster) -> None:
-    write_journal(prod)
+    write_event_history(prod)
     found = prod.rows("history", "--events", "--since", "2030-01-02T00:00Z")
     assert [event["what"] for event in found] == ["pause", "failover"] and found[1]["refused_s"] == [6.5, 13.5]
     assert found[1]["rule"] == "race.85" and found[1]["text"].startswith("a lost the leader lock, so b was promoted")

@@ -200,7 +200,7 @@ def test_a_host_that_only_etcd_still_knows_is_down_too(all_pending, monkeypatch)
     all_pending.store.delete("members/c", budget=BUDGET)
     hosts = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", "", "connection refused"))
     monkeypatch.setattr(CommandContext, "own_etcd", {"hosts": "a"})
-    monkeypatch.setattr(own_hosts.votes(), "read", lambda *_: hosts)
+    monkeypatch.setattr(own_hosts.etcd_hosts(), "read", lambda *_: hosts)
     assert all_pending.run(*CRON).stderr.startswith("warning: c is unreachable. b is the only standby left")
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import ABSENT, Applied, Rejected
-from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.event_history.events import Event, EventHistory, Reported
 from pgctl.model.members.identity import ClusterId
 from pgctl.model.members.member import Member, MemberName, Role, State
 from pgctl.model.stored.cluster import Leader, Revision, Status
@@ -74,7 +74,7 @@ def test_what_peers_write_is_read(shared_store: SharedStore) -> None:
     assert (cluster.settings.ttl, cluster.status.optime, cluster.status.slots) == (20, 83886176, {"a": 1})
     assert (cluster.history.timeline, cluster.sync.standbys, cluster.known_identifier) == (3, ("a",), "7000000000000000001")
     assert cluster.failover_request == FailoverRequest("b", "a") and cluster.failsafe == {"b": "http://h:2/patroni"}
-    assert cluster.journal.events == (Event("t", "pause"),) and cluster.journal.reported.leader == "b"
+    assert cluster.event_history.events == (Event("t", "pause"),) and cluster.event_history.reported.leader == "b"
     assert cluster.config is not None and cluster.config["unknown"] == 1
 
 
@@ -186,7 +186,7 @@ def test_what_is_written_is_read_again(shared_store: SharedStore) -> None:
     store.write_status(Status(Lsn(7), {"s": 1}, ("s",)), budget=SOON)
     store.write_history(History((line,), True), budget=SOON)
     store.write_failsafe({"a": "http://h"}, expect=ABSENT, budget=SOON)
-    store.write_journal(Journal((Event("t", "x"),), Reported("a"), True), expect=ABSENT, budget=SOON)
+    store.write_event_history(EventHistory((Event("t", "x"),), Reported("a"), True), expect=ABSENT, budget=SOON)
     store.write_config({"ttl": 40}, budget=SOON)
     store.write_initialize("", expect=ABSENT, budget=SOON)
     store.write_failover_request(request, budget=SOON)
@@ -195,7 +195,7 @@ def test_what_is_written_is_read_again(shared_store: SharedStore) -> None:
         Lsn(7), {"s": 1}, ("s",)
     )
     assert found.history == History((line,), True) and found.failsafe == {"a": "http://h"}
-    assert found.journal.events == (Event("t", "x"),) and found.settings.ttl == 40 and found.initialize == ""
+    assert found.event_history.events == (Event("t", "x"),) and found.settings.ttl == 40 and found.initialize == ""
     assert found.failover_request == request
     assert shared_store.values()["history"] == '[[1,100,"why","2026-01-01T00:00:00+00:00","a"]]'
 

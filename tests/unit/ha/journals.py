@@ -10,7 +10,7 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, MemberConfig, View
-from pgctl.model.event_history.events import Event, Journal, Reported
+from pgctl.model.event_history.events import Event, EventHistory, Reported
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_state import Phase, Postmaster, ServerState
 from pgctl.model.settings.settings_table import Settings
@@ -21,7 +21,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 
 AT = Wall(1_700_000_000.0)
-LED = Journal(
+LED = EventHistory(
     (Event("2023-11-14T22:00:00.000+00:00", "bootstrap", "a", timeline=1),),
     Reported("a", 1, members={"a": "", "b": ""}),
     True,
@@ -32,7 +32,7 @@ def view(
     *,
     me: str = "b",
     timeline: int = 2,
-    known: Journal = LED,
+    known: EventHistory = LED,
     now: float = 100.0,
     memory: Memory | None = None,
     members: tuple[Member, ...] | None = None,
@@ -48,7 +48,7 @@ def view(
         there,
         settings=Settings(pause=pause),
         config=config,
-        journal=known,
+        event_history=known,
         failover_request=request,
         history=history,
     )
@@ -57,20 +57,20 @@ def view(
     return View(Instant(now), Wall(AT + now), host, server, cluster, memory=memory or Memory())
 
 
-def written(seen: View) -> Journal:
+def written(seen: View) -> EventHistory:
     effects, _ = event_history.update(seen, seen.memory)
     assert len(effects) == 1
-    return effects[0].journal
+    return effects[0].event_history
 
 
 def news(seen: View) -> list[Event]:
     assert seen.cluster is not None
-    return [event for event in written(seen).events if event not in seen.cluster.journal.events]
+    return [event for event in written(seen).events if event not in seen.cluster.event_history.events]
 
 
-def after(seen: View, known: Journal) -> View:
+def after(seen: View, known: EventHistory) -> View:
     assert seen.cluster is not None
-    return replace(seen, cluster=seen.cluster._replace(journal=known))
+    return replace(seen, cluster=seen.cluster._replace(event_history=known))
 
 
 def begun(seen: View, rule: str, effects: tuple, why: str) -> Memory:

@@ -18,7 +18,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, RestartRequest
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, Journal, LostWal, Refused, Reported
+from pgctl.model.event_history.events import Event, EventHistory, LostWal, Reported, WriteDowntime
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_config import ServerConfig
@@ -48,7 +48,7 @@ def test_a_failover_says_from_whom_by_which_rule_and_how_long_writes_were_refuse
             2,
             "race.85",
             why="because",
-            refused=Refused(6.5, 13.5),
+            refused=WriteDowntime(6.5, 13.5),
         )
     ]
 
@@ -88,7 +88,7 @@ def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_l
     assert (first.events[-1].what, first.events[-1].by, first.events[-1].refused) == (
         "switchover",
         "alice",
-        Refused(6.0, 11.0),
+        WriteDowntime(6.0, 11.0),
     )
     stopped = view(me="a", now=93.0, request=replace_leader(wanted))
     fell = did(stopped, Stop(handover=True), 1.0, rule="lead.70", cut_off=93.5).of(OwnEvents).recent_events
@@ -97,14 +97,14 @@ def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_l
     )
     found = written(spoken)
     assert [event.what for event in found.events] == ["bootstrap", "demotion", "switchover"]
-    assert found.events[2].refused == Refused(7.5, 7.5)
+    assert found.events[2].refused == WriteDowntime(7.5, 7.5)
     assert found.events[1].by == "alice"
 
 
 def test_what_a_failover_lost_is_counted_by_the_former_leader():
     known, counted = LostWal(1000), LostWal(17802, 3)
     failover = Event("2023-11-14T22:10:00.000+00:00", "failover", "b", "a", "b", 2, lost=known)
-    journal = Journal((*LED.events, failover), Reported("b", 2, members={"a": "", "b": ""}), True)
+    journal = EventHistory((*LED.events, failover), Reported("b", 2, members={"a": "", "b": ""}), True)
     rewound = Event("2023-11-14T22:12:00.000+00:00", "rewind", "a", "b", lost=counted)
     found = written(
         view(known=journal, members=(Member(MemberName("a"), recent_events=(rewound,)), Member(MemberName("b"))))
@@ -129,7 +129,7 @@ def replace_leader(wanted: FailoverRequest) -> FailoverRequest:
 
 def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
     """Also where my own key is not there yet: the leader lock taken right after is part of it."""
-    born = view(me="a", timeline=1, known=Journal(), members=())
+    born = view(me="a", timeline=1, known=EventHistory(), members=())
     memory = did(born, Bootstrap(), 3.0, rule="empty.30")
     memory = begun(replace(born, memory=memory), "unrecorded.10", (HoldLease(),), "adopt")
     first = written(replace(born, memory=memory))
@@ -145,13 +145,13 @@ def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
 
 
 def test_a_cluster_met_on_the_way_begins_a_journal_that_invents_nothing() -> None:
-    found = written(view(timeline=7, known=Journal(), config={"ttl": 30}))
+    found = written(view(timeline=7, known=EventHistory(), config={"ttl": 30}))
     assert [event.what for event in found.events] == ["recorded"]
     assert found.reported == Reported("b", 7, False, event_history.digest({"ttl": 30}), {"a": "", "b": ""})
 
 
 def test_a_pause_that_was_met_on_the_way_gets_no_time() -> None:
-    found = written(view(known=Journal(), pause=True))
+    found = written(view(known=EventHistory(), pause=True))
     assert [event.what for event in found.events] == ["recorded"] and found.reported.pause
 
 
@@ -170,7 +170,7 @@ def test_leaders_that_kept_no_journal_are_told_from_the_timeline_history() -> No
 def test_a_cluster_that_was_demoted_does_not_tell_its_earlier_promotions_again() -> None:
     """It followed its remote back to timeline 1, and opens the third after that."""
     promoted = Event("2023-11-14T22:01:00.000+00:00", "promotion", "a", timeline=2)
-    known = Journal((*LED.events, promoted), LED.reported, True)
+    known = EventHistory((*LED.events, promoted), LED.reported, True)
     lines = (HistoryLine(1, Lsn(10), "no recovery target specified", "2023-11-14T22:01:00+00:00", "a"),)
     found = news(view(timeline=3, known=known, history=History(lines, True)))
     assert [event.timeline for event in found] == [3]
@@ -180,7 +180,7 @@ def test_a_standby_cluster_back_on_its_remotes_timeline_does_not_tell_its_first_
     """It was promoted and demoted again, by the same member, whose own events still hold how it came to lead at first."""
     first = Event("2023-11-14T22:00:00.000+00:00", "lead", "b", "", "b", 1)
     promoted = Event("2023-11-14T22:10:00.000+00:00", "promotion", "b", "b", "b", 2)
-    known = Journal((first, promoted), Reported("b", 2, members={"a": "", "b": promoted.at}), True)
+    known = EventHistory((first, promoted), Reported("b", 2, members={"a": "", "b": promoted.at}), True)
     back = view(timeline=1, known=known, memory=Memory().put(OwnEvents(recent_events=(first, promoted))))
     back = replace(back, server=replace(back.server, phase=Phase.STANDBY))
     assert [(event.what, event.timeline) for event in news(back)] == [("timeline", 1)]
@@ -188,7 +188,7 @@ def test_a_standby_cluster_back_on_its_remotes_timeline_does_not_tell_its_first_
 
 def test_another_leader_of_a_standby_cluster_on_its_remotes_timeline_was_not_promoted() -> None:
     """It took the leader lock over before it was rewound to that timeline, which is older than the one that was told of."""
-    known = Journal((), Reported("a", 2, members={"a": "", "b": ""}), True)
+    known = EventHistory((), Reported("a", 2, members={"a": "", "b": ""}), True)
     back = view(timeline=1, known=known)
     back = replace(back, server=replace(back.server, phase=Phase.STANDBY))
     assert [(event.what, event.source, event.timeline) for event in news(back)] == [("lead", "a", 1)]
@@ -220,7 +220,7 @@ def test_a_second_change_of_settings_does_not_repeat_the_first() -> None:
     memory = Memory()
     for ttl in 20, 30, 40:
         (write,), memory = event_history.update(view(known=known, config={"ttl": ttl}, memory=memory), memory)
-        known = write.journal
+        known = write.event_history
     assert known.events[-1].why == "ttl 30 -> 40"
 
 
@@ -229,12 +229,12 @@ def test_a_change_of_settings_is_one_event_with_its_author_whoever_records_it_fi
     before = view(known=written(view(config={"ttl": 20})), config={"ttl": 20})
     document = {"ttl": 30, "pause": True}
     _, memory = event_history.update(before, Memory())
-    seen = view(known=before.cluster.journal, config=document, pause=True, now=102, memory=memory)
-    journal = written(seen) if leader_first else seen.cluster.journal
+    seen = view(known=before.cluster.event_history, config=document, pause=True, now=102, memory=memory)
+    journal = written(seen) if leader_first else seen.cluster.event_history
     at = events.stamp(AT + 101)
     journal = settings_events.recorded(journal, before.cluster, document, at, "alice")
     signed = (Event(at, "settings", by="alice", why="ttl 20 -> 30"), Event(at, "pause", by="alice"))
-    assert journal.events == (*before.cluster.journal.events, *signed)
+    assert journal.events == (*before.cluster.event_history.events, *signed)
     assert event_history.update(after(seen, journal), memory)[0] == ()
 
 
@@ -250,7 +250,7 @@ def test_a_restart_of_the_primary_says_how_long_it_took_and_who_asked() -> None:
     memory = did(asked, Restart(conf=StartPrimary().conf), 2.0, rule="lead.80", cut_off=100.5)
     found = news(view(known=known, memory=memory))
     assert [(event.what, event.by, event.refused, event.rule) for event in found] == [
-        ("restart", "alice", Refused(1.5, 1.5), "lead.80")
+        ("restart", "alice", WriteDowntime(1.5, 1.5), "lead.80")
     ]
 
 
@@ -327,7 +327,7 @@ def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:
     """a was promoted and cut off before it could tell; b leads since, and a is back."""
     late = Event("2023-11-14T22:10:00.000+00:00", "failover", "a", "c", "a", 2)
     mine = Event("2023-11-14T22:14:00.000+00:00", "failover", "b", "a", "b", 3)
-    known = Journal((*LED.events, mine), Reported("b", 3, members={"a": "", "b": ""}), True)
+    known = EventHistory((*LED.events, mine), Reported("b", 3, members={"a": "", "b": ""}), True)
     seen = view(timeline=3, known=known, members=(Member(MemberName("a"), recent_events=(late,)), Member(MemberName("b"))))
     assert [(event.what, event.target) for event in written(seen).events] == [
         ("bootstrap", ""),
@@ -338,7 +338,11 @@ def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:
 
 @pytest.mark.parametrize(
     ("at", "state", "refused"),
-    [(101.5, "sync", Refused(1.4, 1.4)), (103.0, "sync", Refused(1.3, 3.0)), (106.0, "async", Refused(6.0, None))],
+    [
+        (101.5, "sync", WriteDowntime(1.4, 1.4)),
+        (103.0, "sync", WriteDowntime(1.3, 3.0)),
+        (106.0, "async", WriteDowntime(6.0, None)),
+    ],
 )
 def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connected(at, state, refused):
     def observed(now, own, sync_state, job=None):
@@ -372,7 +376,7 @@ def test_data_that_were_recovered_beside_the_cluster_are_no_loss(restored_to, lo
     ],
 )
 def test_a_loss_belongs_to_a_failover_only_if_the_data_were_those_of_the_former_primary(change, between, counts):
-    known = Journal((Event("1", change, "b", "a", "b", 2), Event("2", *between)), Reported("b", 2), True)
+    known = EventHistory((Event("1", change, "b", "a", "b", 2), Event("2", *between)), Reported("b", 2), True)
     former = Member("a", recent_events=(Event("3", "reinitialize", "a", lost=LostWal(900, 2)),))
     assert (written(view(known=known, members=(former,))).events[0].lost is not None) is counts
 
@@ -391,7 +395,7 @@ def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, cut_off, rule
 @pytest.mark.parametrize(("rule", "by", "least"), [("", "", 0.5), ("", "alice", 7.0), (events.AT_AGENT_EXIT, "", 7.0)])
 def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_stay_down(rule, by, least):
     stop = Event(events.stamp(1000), "demotion", "b", rule=rule, noticed=not rule)
-    start = Event(events.stamp(1007), "start", "b", by=by, refused=Refused(0.5, None))
+    start = Event(events.stamp(1007), "start", "b", by=by, refused=WriteDowntime(0.5, None))
     cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, start)),))
     journal = event_history.completed(replace(view(), host=replace(view().host, name="a")), cluster, "")
-    assert [event.refused.least for event in journal.events if event.what == "start"] == [least]
+    assert [event.refused.min_s for event in journal.events if event.what == "start"] == [least]

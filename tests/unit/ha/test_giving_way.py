@@ -10,7 +10,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Lease, MemberConfig, View
 from pgctl.model.documents import member_document
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.members.member import BackendCrashes, Member, Tags
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
@@ -115,7 +115,7 @@ def test_strict_mode_needs_a_third_member_that_can_confirm(third):
 
 def test_the_former_primary_must_be_back():
     agent = Agent()
-    agent.cluster = agent.cluster._replace(journal=Journal((Event("2026", "failover", "a", "c", "a"),)))
+    agent.cluster = agent.cluster._replace(event_history=EventHistory((Event("2026", "failover", "a", "c", "a"),)))
     agent.c_publishes(state="stopped")
     assert agent.crash() is None
     agent.c_publishes()

@@ -11,7 +11,7 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
-from pgctl.model.event_history.events import Journal
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.members.member import Member
 from pgctl.model.server.server_state import Phase, ReplacedData, ServerState, WalEnd
 from pgctl.model.settings import settings_table
@@ -95,7 +95,7 @@ def test_a_former_leader_that_still_reports_says_what_happened():
         {"sync": SyncState("a", ("c",))},
         {"sync": SyncState("c", ("b",))},
         {"sync": SyncState("a", ("b", "c"), 1), "failover_request": FailoverRequest(None, "b")},
-        {"journal": Journal()},
+        {"event_history": EventHistory()},
         {"status": Status(local_commits="the role app")},
     ],
 )

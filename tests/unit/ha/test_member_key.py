@@ -157,7 +157,9 @@ def test_a_bootstrap_says_how_far_the_operators_method_is():
 
 def test_a_server_that_follows_another_major_version_is_no_replica_to_anybody() -> None:
     """By its role a Service of Kubernetes would send clients there, and its position is in another log."""
-    plan = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
+    plan = UpgradePlan(
+        17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a", rollback_step=Step.FOLLOWING
+    )
     server = ServerState(Phase.PRIMARY, timeline=4, lsn=Lsn(7))
     host = replace(HOST, tags=tags.read({"clonefrom": True, "nofailover": False}))
     found = member_key.member(View(Instant(1), Wall(1), host, server, cluster=LED._replace(upgrade=plan)))

@@ -10,7 +10,7 @@ from pgctl.ha.failover import preferred
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.types.view import View
 from pgctl.model.documents import tags
-from pgctl.model.event_history.events import Event, Journal
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.members.member import Member, MemberName, State
 from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.settings_table import Settings, SyncMode
@@ -30,7 +30,9 @@ def sender(at: int, state: str = "streaming") -> WalSender:
 def leading(*events: Event, state: str = State.RUNNING, walsender: WalSender | None = None, **stored: object) -> View:
     """I, a, lead, and b is preferred and has been eligible for long."""
     b = Member(MemberName("b"), state=state, tags=tags.read({"preferred_leader": True}))
-    cluster = snapshots.cluster("a", members=(Member(MemberName("a")), b), journal=Journal(events, known=True), **stored)
+    cluster = snapshots.cluster(
+        "a", members=(Member(MemberName("a")), b), event_history=EventHistory(events, known=True), **stored
+    )
     server = replace(snapshots.primary(), senders=(walsender or sender(AT),))
     view = View(Instant(1000.0), Wall(10 * DAY), snapshots.host(), server, cluster)
     return replace(view, memory=view.memory.put(Preferred("b", Instant(0.0))))

@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.model.documents import member_document
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Journal, Reported
+from pgctl.model.event_history.events import EventHistory, Reported
 from pgctl.model.members.member import Member
 from pgctl.model.overview import agent_advice
 from pgctl.model.reports.member_report import MemberReport
@@ -66,7 +66,7 @@ def moved(name, unit):
     ],
 )
 def test_it_names_the_unit_that_runs_the_member(advice, scope, members, last_leaders, unit):
-    journal = events.read(events.write(Journal(reported=Reported("b", unit=last_leaders))))
+    journal = events.read(events.write(EventHistory(reported=Reported("b", unit=last_leaders))))
     members = tuple(member_document.read_member(each.name, member_document.write_member(each)) for each in members)
-    text = advice(Cluster(scope, members=members, journal=journal, revisions={"initialize": 1, "events": 2}), "a")
+    text = advice(Cluster(scope, members=members, event_history=journal, revisions={"initialize": 1, "events": 2}), "a")
     assert set(re.findall(r"(?:start|-u) ([^ `]+)", text)) == {unit}

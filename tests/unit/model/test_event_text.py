@@ -4,17 +4,17 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.model.event_history import event_text, events, leader_change
-from pgctl.model.event_history.events import AFTER_LEASE, AT_AGENT_EXIT, Event, Journal, LostWal, Refused
+from pgctl.model.event_history.events import AFTER_LEASE, AT_AGENT_EXIT, Event, EventHistory, LostWal, WriteDowntime
 
 AT = "2030-01-02T00:00:20+00:00"
 EARLIER = "2030-01-02T00:00:10+00:00"
 RULE_SENTENCE = "this member holds the leader lock, and its server is down: start it"
-START = Event(AT, "start", "a", rule="lame.90", why=RULE_SENTENCE, refused=Refused(0.5, 0.5))
-FAILOVER = Event(AT, "failover", "b", "a", "b", 3, "race.85", why="no candidate has more WAL", refused=Refused(7, 9))
+START = Event(AT, "start", "a", rule="lame.90", why=RULE_SENTENCE, refused=WriteDowntime(0.5, 0.5))
+FAILOVER = Event(AT, "failover", "b", "a", "b", 3, "race.85", why="no candidate has more WAL", refused=WriteDowntime(7, 9))
 
 
 def describe(event, *earlier):
-    return event_text.describe(Journal((*earlier, event)), event)
+    return event_text.describe(EventHistory((*earlier, event)), event)
 
 
 def test_a_crash_is_named_only_if_it_is_known_and_the_agent_did_not_kill_the_server():

@@ -117,7 +117,7 @@ def test_a_member_outside_the_failsafe_topology_waits_until_that_is_void():
 
 def test_point_in_time_recovery_needs_that_data_and_a_member_that_can_be_promoted():
     held = Election(LED, FailoverRequest(None, "b", restored_to="2030-01-01"))
-    restored = member(restored_to="2030-01-01", tags=Tags().apart(), lsn=FAR, timeline=1)
+    restored = member(restored_to="2030-01-01", tags=Tags().excluded(), lsn=FAR, timeline=1)
     assert reason(held, restored) is None
     assert reason(held, member()) is Reason.WRONG_DATA
     assert reason(held, replace(restored, watchdog_failed=True)) is Reason.WATCHDOG

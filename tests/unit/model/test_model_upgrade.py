@@ -10,7 +10,18 @@ OLD, NEW = "7000000000000000001", "7000000000000000002"
 
 
 KEPT = UpgradePlan(
-    18, "live", Step.DONE, "a", OLD, NEW, "alice@db1", "full", "b", former=15, back="a", back_step=Step.FOLLOWING
+    18,
+    "live",
+    Step.DONE,
+    "a",
+    OLD,
+    NEW,
+    "alice@db1",
+    "full",
+    "b",
+    former=15,
+    rollback_member="a",
+    rollback_step=Step.FOLLOWING,
 )
 
 
@@ -43,15 +54,25 @@ def test_the_new_data_count_from_one_write_on(step: Step, initialize: str, known
 
 def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
     slot = f"{SLOTS}1"
-    assert KEPT.keeper == "a" and KEPT.apart("a") and not KEPT.apart("b") and KEPT.keeps(slot)
+    assert (
+        KEPT.keeper == "a" and KEPT.is_upgrade_subscriber("a") and not KEPT.is_upgrade_subscriber("b") and KEPT.keeps(slot)
+    )
     back = KEPT.turned(Step.FOLLOWING)
-    assert (back.to, back.first, back.leader, back.old, back.new) == (15, "a", "b", NEW, OLD)
-    assert back.returns and back.apart("a") and not back.apart("b") and back.keeps(slot) and not back.keeper
+    assert (back.to, back.new_primary, back.leader, back.old, back.new) == (15, "a", "b", NEW, OLD)
+    assert (
+        back.returns
+        and back.is_upgrade_subscriber("a")
+        and not back.is_upgrade_subscriber("b")
+        and back.keeps(slot)
+        and not back.keeper
+    )
     assert back.failed("it broke") == KEPT._replace(fault="it broke")
     led = back._replace(step=Step.DONE)
-    assert not led.keeper and not led.apart("a") and not led.apart("b") and not led.keeps(slot)
+    assert (
+        not led.keeper and not led.is_upgrade_subscriber("a") and not led.is_upgrade_subscriber("b") and not led.keeps(slot)
+    )
 
 
 def test_a_plan_of_an_earlier_pgctl_has_no_way_back() -> None:
     plan = read_upgrade('{"to":17,"way":"live","step":"done","leader":"a","old":"1","new":"2","first":"b"}')
-    assert plan is not None and not plan.keeper and not plan.apart("a") and not plan.keeps(f"{SLOTS}1")
+    assert plan is not None and not plan.keeper and not plan.is_upgrade_subscriber("a") and not plan.keeps(f"{SLOTS}1")

@@ -63,7 +63,7 @@ def prod_and_context(tmp_path):
 
 def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_context):
     prod, context = prod_and_context
-    outdated = context.read_cluster(journal=False)
+    outdated = context.read_cluster(event_history=False)
     prod.put("config", {"ttl": 40, "pooler_reset": True})
     cluster = proxy_host.preserve_behaviours(context, outdated, released("format-5"))
     assert cluster.config == prod.get("config") == {**PENDING, "ttl": 40, "pooler_reset": True}
@@ -73,7 +73,7 @@ def test_a_host_overwrites_no_decision_that_was_made_since_its_reading(prod_and_
 def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context, answer, warns, capsys):
     prod, context = prod_and_context
     prod.agent("a").answers["POST", "/proxy-check"] = (200, answer)
-    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
+    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(event_history=False))
     assert ("may treat clients differently" in capsys.readouterr().err) is warns
 
 
@@ -81,5 +81,5 @@ def test_a_new_host_warns_if_it_cannot_know_what_the_others_do(prod_and_context,
 def test_a_failed_request_is_no_sign_of_an_earlier_release(prod_and_context, status, warns, capsys):
     prod, context = prod_and_context
     prod.agent("a").answers["POST", "/proxy-check"] = (status, "no")
-    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(journal=False))
+    proxy_members.warn_of_unknown_behaviours(context, context.read_cluster(event_history=False))
     assert ("earlier release" in capsys.readouterr().err) is warns

@@ -18,10 +18,12 @@ A, B, C = (EtcdStatus(name, f"https://{name}:2379") for name in "abc")
 def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, votes, pause):
     monkeypatch.setattr(etcd_members.EtcdMembers, "poll", lambda *_: votes)
     monkeypatch.setattr(admission, "name_etcd_hosts", lambda *_: None)
-    state = SimpleNamespace(votes=())
+    state = SimpleNamespace(etcd_members=())
     own = SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
-    assert HostCare(shared_services(published_state=state, own=SimpleNamespace(read=lambda: own))).read_votes() == pause
-    assert state.votes == votes
+    assert (
+        HostCare(shared_services(published_state=state, own=SimpleNamespace(read=lambda: own))).read_etcd_members() == pause
+    )
+    assert state.etcd_members == votes
 
 
 def test_one_reload_follows_the_renewal_of_the_certificate(tmp_path):

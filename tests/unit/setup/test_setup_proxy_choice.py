@@ -58,7 +58,7 @@ def check(tmp_path):
             prod.agent(name).answers["POST", "/proxy-check"] = (
                 (200, answer._asdict()) if isinstance(answer, Standing) else answer
             )
-        return [each.name for each in proxy_members.check(context, context.read_cluster(journal=False), ALL, "a")]
+        return [each.name for each in proxy_members.check(context, context.read_cluster(event_history=False), ALL, "a")]
 
     yield run
     context.close()
@@ -105,6 +105,6 @@ def test_the_follower_is_woken_by_the_settings_and_not_by_a_switchover(tmp_path)
         prod.create()
         context.options = GlobalOptions(config_file=str(prod.config))
         for changed, woken in (("failover", False), ("config", True)):
-            cluster = context.read_cluster(journal=False)
+            cluster = context.read_cluster(event_history=False)
             prod.put(changed, {"candidate": "b"})
             assert context.wait_for_change(cluster, 0.3, key="config") is woken

@@ -7,7 +7,7 @@ import pytest
 from pgctl.cli.operations import member_operations
 from pgctl.primitives.errors import RequestRefused, StoreUnreachable
 from pgctl.setup import etcd_members
-from pgctl.setup.cli import votes
+from pgctl.setup.cli import etcd_hosts
 from pgctl.setup.cli.commands import leave
 from tests.unit.verdict import readings
 
@@ -21,6 +21,6 @@ def test_a_standby_does_not_leave_a_leader_of_which_only_the_key_is_left(monkeyp
 
 def test_a_host_does_not_count_as_removed_from_an_etcd_that_does_not_answer(monkeypatch):
     monkeypatch.setattr(etcd_members, "read_voting_members", Mock(side_effect=StoreUnreachable("no answer")))
-    monkeypatch.setattr(votes, "learners", lambda *_: {})
+    monkeypatch.setattr(etcd_hosts, "learners", lambda *_: {})
     with pytest.raises(StoreUnreachable):
-        votes.remove(Mock(), {}, "b")
+        etcd_hosts.remove(Mock(), {}, "b")

@@ -68,7 +68,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
     ],
 )
 def test_doctor_names_what_makes_the_dcs_fragile(found, problems):
-    reading = Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), votes=found)
+    reading = Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), etcd_members=found)
     assert [finding.problem for finding in checks.findings(reading) if finding.check == "vote"] == problems
 
 
@@ -82,7 +82,7 @@ def test_doctor_names_what_makes_the_dcs_fragile(found, problems):
 )
 def test_doctor_knows_which_hosts_lack_a_vote(found, remedy):
     cluster = Cluster("prod", members=tuple(Member(MemberName(f"db{n}")) for n in (1, 2, 3)))
-    reading = Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), cluster, votes=found)
+    reading = Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), cluster, etcd_members=found)
     remedies = [finding.remedy for finding in checks.findings(reading) if finding.check == "vote"]
     assert remedies == ([remedy] if remedy else [])
 

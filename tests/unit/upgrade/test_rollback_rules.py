@@ -11,7 +11,9 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules import rollback
 
-KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
+KEPT = UpgradePlan(
+    17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a", rollback_step=Step.FOLLOWING
+)
 MB = 1024**2
 
 

@@ -8,13 +8,13 @@ from pgctl.verdict.reading import Reading
 from tests.unit.agent import site
 
 NOW = datetime.now(UTC)
-JOURNAL = site.journal("a", "a", "b", "c")
+EVENT_HISTORY = site.event_history("a", "a", "b", "c")
 OBSERVED = {"failed_trials": [], "unmanaged_slots": []}
 """These fields show that an agent has looked for what a promotion would lose."""
 
 
 def healthy(**changes):
-    return site.cluster("a", "b", "c", leader="a", journal=JOURNAL, **changes)
+    return site.cluster("a", "b", "c", leader="a", event_history=EVENT_HISTORY, **changes)
 
 
 def read(cluster, *, lost=(), own=None, seen=None, **fields):

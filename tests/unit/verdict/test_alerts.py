@@ -3,7 +3,7 @@
 import json
 from functools import cache
 
-from pgctl.model.event_history.events import Event, Refused, Reported
+from pgctl.model.event_history.events import Event, Reported, WriteDowntime
 from pgctl.model.members.member import Tags
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import alerts
@@ -12,7 +12,7 @@ from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read
 
 STOPPED = site.changed(healthy(), "c", state="stopped")
-LEADERLESS = site.cluster("a", "b", "c", leader=None, journal=healthy().journal)
+LEADERLESS = site.cluster("a", "b", "c", leader=None, event_history=healthy().event_history)
 LEADERLESS = LEADERLESS._replace(members=tuple(member._replace(replication_state=None) for member in LEADERLESS.members))
 
 
@@ -55,9 +55,9 @@ class Members:
 
 
 def failed_over():
-    cluster = site.cluster("a", "b", "c", leader="b", journal=healthy().journal)
-    event = Event(site.at(1), "failover", "b", "a", "b", 4, refused=Refused(7.0, 9.0), why="the lease expired")
-    return cluster._replace(journal=cluster.journal._replace(events=(*cluster.journal.events, event)))
+    cluster = site.cluster("a", "b", "c", leader="b", event_history=healthy().event_history)
+    event = Event(site.at(1), "failover", "b", "a", "b", 4, refused=WriteDowntime(7.0, 9.0), why="the lease expired")
+    return cluster._replace(event_history=cluster.event_history._replace(events=(*cluster.event_history.events, event)))
 
 
 def test_trouble_and_its_end_are_reported_once_each():
@@ -152,9 +152,9 @@ def test_an_agent_that_starts_right_after_a_failover_does_not_hide_it():
 
 def test_a_point_in_time_recovery_is_not_sent_as_a_failover():
     cluster = failed_over()
-    *earlier, last = cluster.journal.events
-    journal = cluster.journal._replace(events=(*earlier, last._replace(restored_to="2030-01-01T14:05:00+00:00")))
-    assert Members().live(120, cluster._replace(journal=journal)) == []
+    *earlier, last = cluster.event_history.events
+    journal = cluster.event_history._replace(events=(*earlier, last._replace(restored_to="2030-01-01T14:05:00+00:00")))
+    assert Members().live(120, cluster._replace(event_history=journal)) == []
 
 
 def test_alerts_need_no_leader_and_no_dcs():
@@ -200,7 +200,7 @@ def test_an_alert_that_becomes_due_does_not_take_the_level_of_a_moment():
 def test_a_cluster_that_an_operator_has_stopped_is_no_error_and_one_that_has_crashed_in_maintenance_is():
     def down(*of_leader):
         cluster = LEADERLESS._replace(settings=LEADERLESS.settings._replace(pause=True))
-        cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported("a")))
+        cluster = cluster._replace(event_history=cluster.event_history._replace(reported=Reported("a")))
         for name in "abc":
             cluster = site.changed(cluster, name, state="stopped")
         return site.changed(cluster, "a", recent_events=of_leader)
@@ -213,7 +213,7 @@ def test_a_cluster_that_an_operator_has_stopped_is_no_error_and_one_that_has_cra
 
 def test_a_member_that_was_recovered_to_get_a_table_back_is_no_error():
     for names in "ab", "abc":
-        cluster = site.cluster(*names, leader="a", journal=healthy().journal)
+        cluster = site.cluster(*names, leader="a", event_history=healthy().event_history)
         members = Members()
         restored = site.changed(cluster, "b", state="restored", replication_state=None, tags=Tags(nofailover=True))
         assert members.live(60, restored) == [("a", "degraded")]

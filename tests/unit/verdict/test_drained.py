@@ -31,13 +31,13 @@ def with_drain(cluster, name, drain=DRAIN, **more):
 @pytest.mark.parametrize(
     ("reading", "spared"),
     [
-        pytest.param(read(healthy(), votes=VOTES), "abc", id="healthy"),
+        pytest.param(read(healthy(), etcd_members=VOTES), "abc", id="healthy"),
         pytest.param(read(PAIR), "ab", id="a pair"),
         pytest.param(read(healthy(), lost="c"), "c", id="another one is lost"),
         pytest.param(with_drain(healthy(), "c"), "c", id="another one is drained"),
         pytest.param(read(PAIR._replace(drains={"a": Drain()})), "a", id="the leader is being drained"),
         pytest.param(with_drain(FOUR, "c"), "abcd", id="two of four"),
-        pytest.param(with_drain(FOUR, "c", votes=VOTES), "cd", id="two of three members of etcd"),
+        pytest.param(with_drain(FOUR, "c", etcd_members=VOTES), "cd", id="two of three members of etcd"),
     ],
 )
 def test_which_members_the_cluster_can_spare(reading, spared):
@@ -47,11 +47,11 @@ def test_which_members_the_cluster_can_spare(reading, spared):
 @pytest.mark.parametrize(
     ("reading", "found"),
     [
-        pytest.param(with_drain(healthy(), "c", lost="c", votes=WITHOUT_C), set(), id="its host is down"),
+        pytest.param(with_drain(healthy(), "c", lost="c", etcd_members=WITHOUT_C), set(), id="its host is down"),
         pytest.param(with_drain(PAIR, "b"), set(), id="it is the only standby"),
         pytest.param(with_drain(healthy(), "c", lost="bc"), {"agent b", "successor "}, id="another one is lost"),
         pytest.param(
-            with_drain(healthy(), "c", DRAIN._replace(until=DRAIN.at), lost="c", votes=WITHOUT_C),
+            with_drain(healthy(), "c", DRAIN._replace(until=DRAIN.at), lost="c", etcd_members=WITHOUT_C),
             {"drain c", "agent c", "vote c"},
             id="its time is up",
         ),

@@ -10,7 +10,7 @@ from pgctl.model.stored import sync
 from pgctl.verdict import failover_forecast, judge, reboot
 from tests.unit.agent import site
 from tests.unit.verdict.causes import REFUSED, THEN, findings, ids
-from tests.unit.verdict.readings import JOURNAL, NOW, healthy, read
+from tests.unit.verdict.readings import EVENT_HISTORY, NOW, healthy, read
 
 
 def failed(subject, work, ago=0, **more):
@@ -77,7 +77,9 @@ def test_the_refusal_of_an_agent_is_quoted_until_it_has_started():
     refusal = Event(NOW.isoformat(), "agent", "c", failed="port 8008 is in use  hint: Free it.")
 
     def finding(*events):
-        return judge.judge(read(healthy()._replace(journal=JOURNAL._replace(events=events)), lost="c")).needs_person[0]
+        return judge.judge(
+            read(healthy()._replace(event_history=EVENT_HISTORY._replace(events=events)), lost="c")
+        ).needs_person[0]
 
     assert finding(refusal).cause.endswith("port 8008 is in use") and finding(refusal).remedy == "Free it."
     assert not finding(refusal, refusal._replace(failed="")).cause

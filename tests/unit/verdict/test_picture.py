@@ -94,7 +94,9 @@ def test_a_refused_connection_may_be_an_agent_that_has_ended():
 
 @pytest.mark.parametrize(("age", "line"), [(0, "3 of 3 members"), (20, "2 of 3 members, 20 s ago; unknown on c")])
 def test_an_old_poll_of_etcd_does_not_vouch_for_a_silent_host(age, line):
-    verdict = judge.judge(read(healthy(), lost="c", votes=tuple(EtcdStatus(name, "") for name in "abc"), votes_age=age))
+    verdict = judge.judge(
+        read(healthy(), lost="c", etcd_members=tuple(EtcdStatus(name, "") for name in "abc"), dcs_poll_age=age)
+    )
     assert (dict(verdict.lines)["etcd"], bool(verdict.failover.candidates)) == (line, not age)
 
 

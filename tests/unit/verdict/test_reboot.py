@@ -20,13 +20,13 @@ VOTES = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", ""))
 PROXY = Settings(proxy=Proxy({"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}, "10.0.0.9"))
 SORTS = {name: {"collations": {"de_DE": "2.36" if name == "a" else "2.41"}} for name in "abc"}
 CASES = {
-    "healthy": (read(healthy(), votes=VOTES), ""),
+    "healthy": (read(healthy(), etcd_members=VOTES), ""),
     "a pair": (read(site.cluster("a", "b", leader="a")), ""),
     "maintenance mode": (read(healthy(settings=Settings(pause=True))), "a"),
     "no standby": (read(site.cluster("a", leader="a")), "a"),
     "the previous host is not back": (read(healthy(), lost="c"), "b"),
     "a strict pair": (read(site.cluster("a", "b", leader="a", settings=STRICT, sync=SyncState("a", ("b",)))), "ab"),
-    "an etcd member is lost": (read(healthy(), votes=(*VOTES[:2], EtcdStatus("c", "", "timed out"))), "ab"),
+    "an etcd member is lost": (read(healthy(), etcd_members=(*VOTES[:2], EtcdStatus("c", "", "timed out"))), "ab"),
     "one proxy is left": (read(healthy(settings=PROXY), own={"a": {"proxy": {"unreached": ["a", "c"]}}}), "b"),
     "the standbys sort differently": (read(healthy(), own=SORTS), "a"),
     "the standbys have just booted": (read(healthy(), own={name: {"may_lead_in_s": 6.5} for name in "bc"}), "a"),

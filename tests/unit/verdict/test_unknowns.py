@@ -75,7 +75,10 @@ def test_a_cluster_is_not_down_while_a_primary_may_run_unseen(reading, level):
         (read(at(PAIR, "b", END - 2**24), lost="ab"), "unknown: the agents give no answer"),
         (read(at(PAIR, "b", END - 2**16), lost="b", listening=frozenset("b")), "the last commits may be lost"),
         (read(healthy(), lost="c", listening=frozenset("c")), "by what c told the DCS"),
-        (read(PAIR, votes=tuple(EtcdStatus(name, "", "no answer") for name in "abw")), "unknown: too few members of etcd"),
+        (
+            read(PAIR, etcd_members=tuple(EtcdStatus(name, "", "no answer") for name in "abw")),
+            "unknown: too few members of etcd",
+        ),
         (read(site.cluster("a", leader="a", status=Status(END, retain_slots=("b",)))), "no standby reports to the DCS"),
         (
             read(healthy(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b",))), lost="b"),

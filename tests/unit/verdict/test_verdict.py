@@ -86,9 +86,9 @@ def test_a_primary_that_commits_nothing_is_down(own, why):
 
 def test_a_lost_etcd_member_is_a_problem_and_too_few_are_a_risk():
     votes = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
-    verdict = judge.judge(read(healthy(), votes=votes))
+    verdict = judge.judge(read(healthy(), etcd_members=votes))
     assert checks(verdict.problems) == ["vote c"] and ("etcd", "2 of 3 members") in verdict.lines
-    verdict = judge.judge(read(healthy(), votes=votes[:2]))
+    verdict = judge.judge(read(healthy(), etcd_members=votes[:2]))
     assert (verdict.problems, checks(verdict.risks)) == ((), ["vote"])
 
 
@@ -98,7 +98,7 @@ def test_a_lost_etcd_member_is_a_problem_and_too_few_are_a_risk():
 )
 def test_a_failover_is_ready_only_if_etcd_keeps_its_quorum_without_the_leaders_host(members, down, ready):
     votes = tuple(EtcdStatus(name, "", "timed out" if name in down else "") for name in members)
-    failover = judge.judge(read(healthy(), votes=votes)).failover
+    failover = judge.judge(read(healthy(), etcd_members=votes)).failover
     assert bool(failover.candidates) is ready
     assert failover.text.startswith("ready" if ready else "not possible if the host of a is lost: etcd would lose its")
 
@@ -208,9 +208,11 @@ def test_no_standby_is_to_be_reinitialized_for_want_of_a_primary():
 def test_a_reclaimed_lock_is_no_change_of_leader():
     cluster = healthy()
     reclaimed = Event(site.at(5), "lead", "a", "", "a", 3)
-    after = cluster._replace(journal=cluster.journal._replace(events=(*cluster.journal.events, reclaimed)))
+    after = cluster._replace(event_history=cluster.event_history._replace(events=(*cluster.event_history.events, reclaimed)))
     assert judge.last_change(after).what == "failover"
-    moved = after._replace(journal=after.journal._replace(events=(*after.journal.events, Event(site.at(1), "lead", "b"))))
+    moved = after._replace(
+        event_history=after.event_history._replace(events=(*after.event_history.events, Event(site.at(1), "lead", "b")))
+    )
     assert judge.last_change(moved).member == "b"
 
 

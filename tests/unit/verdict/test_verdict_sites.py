@@ -31,7 +31,7 @@ def reading(site_of, settings=ON, standbys="b", quorum=0, etcd=None, down="", lo
         cluster = clusters.changed(cluster, name, site=site)
     cluster = cluster._replace(status=cluster.status._replace(current_site=site_of["a"]))
     votes = tuple(EtcdStatus(name, "", "no answer" if name in down else "") for name in (site_of if etcd is None else etcd))
-    return read(cluster, votes=votes, lost=lost)
+    return read(cluster, etcd_members=votes, lost=lost)
 
 
 def texts(*arguments, **options):

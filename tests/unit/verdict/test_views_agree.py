@@ -58,7 +58,7 @@ def test_all_views_agree(prod, seed):
     store = ClusterStore(prod.store, "prod")
     slots = {member.name: member.xlog_location for member in store.read(budget=BUDGET).members}
     prod.put("status", {"optime": OPTIME, "retain_slots": list("abcd"), "slots": slots})
-    cluster = store.read(budget=BUDGET, journal=True)
+    cluster = store.read(budget=BUDGET, event_history=True)
     at = Lsn(OPTIME)
     server = replace(snapshots.standby(lsn=at, receive_lsn=at, replay_lsn=at), timeline=3, system_identifier="")
     view = View(clock.now(), clock.wall(), replace(snapshots.host(), name="d"), server, cluster)

@@ -34,8 +34,8 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
     the member any more.
     """
-    etcd, votes = context.own_etcd, own_hosts.votes()
-    witnesses = votes.names(context, etcd) & set(words[-1:]) if etcd else set()
+    etcd, etcd_hosts = context.own_etcd, own_hosts.etcd_hosts()
+    witnesses = etcd_hosts.names(context, etcd) & set(words[-1:]) if etcd else set()
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
     if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
         return _remove_from_etcd(context, etcd, names[0], force)
@@ -57,7 +57,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE]
     )
     for result in results:
-        if etcd and result.outcome is RequestOutcome.DONE and (line := votes.remove(context, etcd, result.member)):
+        if etcd and result.outcome is RequestOutcome.DONE and (line := etcd_hosts.remove(context, etcd, result.member)):
             context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
@@ -82,7 +82,7 @@ def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     if not force:
         prompt.confirm(f"Remove {name} from etcd?")
-    context.print_message(own_hosts.votes().remove(context, etcd, name) or "")
+    context.print_message(own_hosts.etcd_hosts().remove(context, etcd, name) or "")
     return ExitCode.DONE
 
 

@@ -13,7 +13,7 @@ from pgctl.cli.views import events as events_view
 from pgctl.cli.views import fleet_history, without_store
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import leader_change
-from pgctl.model.event_history.events import LEADER_CHANGES, Journal
+from pgctl.model.event_history.events import LEADER_CHANGES, EventHistory
 from pgctl.model.wal import lsns
 from pgctl.model.wal.history import History, HistoryLine
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
@@ -63,12 +63,12 @@ def history(
         text = None if events else without_store.last_reading(context, scope, schema.HISTORY)
         if text is None:
             raise
-        context.print_output(_changes(cluster_documents.read_history(text), Journal(), start, limit, summary=summary))
+        context.print_output(_changes(cluster_documents.read_history(text), EventHistory(), start, limit, summary=summary))
         return without_store.report_error(context, error)
     if events:
-        return context.print_output(events_view.render(found.journal, start, limit))
+        return context.print_output(events_view.render(found.event_history, start, limit))
     for_people = summary or watch.for_people(context)
-    return context.print_output(_changes(found.history, found.journal, start, limit, summary=for_people))
+    return context.print_output(_changes(found.history, found.event_history, start, limit, summary=for_people))
 
 
 def _of_fleet(
@@ -91,17 +91,17 @@ def _of_fleet(
 
 
 def _changes(
-    history: History, journal: Journal, since: datetime | None, limit: int | None, *, summary: bool
+    history: History, event_history: EventHistory, since: datetime | None, limit: int | None, *, summary: bool
 ) -> CommandOutput:
     """Returns the selected changes of leader. If `since` leaves none, people read that there are earlier ones."""
-    changes = events_view.leader_changes(history, journal)
+    changes = events_view.leader_changes(history, event_history)
     if summary:
         times_of_rows = [leader_change.time_of(event) for event in changes]
-        output = events_view.summary(changes[_first_shown(times_of_rows, since, limit) :], journal)
+        output = events_view.summary(changes[_first_shown(times_of_rows, since, limit) :], event_history)
     else:
         began = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
         times_of_rows = [began.get(timeline, _NEVER) for _, timeline in history.promotions]
-        output = render(history.promotions[_first_shown(times_of_rows, since, limit) :], journal)
+        output = render(history.promotions[_first_shown(times_of_rows, since, limit) :], event_history)
     if output.value or since is None or not times_of_rows:
         return output
     earlier = show_count(len(times_of_rows), "earlier change")
@@ -114,10 +114,10 @@ def _first_shown(began: Sequence[datetime], since: datetime | None, limit: int |
     return max(first, len(began) - limit) if limit else first
 
 
-def render(promotions: Sequence[tuple[HistoryLine, int]], journal: Journal) -> CommandOutput:
+def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHistory) -> CommandOutput:
     """Returns the lines as patronictl has them. Positions are X/Y for people, else bytes. A loss adds the last column."""
     right = frozenset({0, 1})
-    lost = {event.timeline: event.lost for event in journal.events if event.what in LEADER_CHANGES and event.lost}
+    lost = {event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost}
     rows = [(line, lost.get(timeline)) for line, timeline in promotions]
     columns = (*_COLUMNS, _LOST) if any(loss for _, loss in rows) else _COLUMNS
     pretty, tsv, value = [], [], []

@@ -78,7 +78,7 @@ def show(
     now = context.clock.wall()
     render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people, now=now)
     try:
-        clusters = read_clusters(context, names, journal=check or watch.on_terminal(context))
+        clusters = read_clusters(context, names, event_history=check or watch.on_terminal(context))
     except StoreUnreachable as error:
         if len(set(names)) > 1:
             raise
@@ -90,7 +90,7 @@ def show(
     if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
         from pgctl.cli import own_hosts
 
-        context.print_text(own_hosts.votes().line(context, etcd))
+        context.print_text(own_hosts.etcd_hosts().line(context, etcd))
     # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
     judged = _ask_and_judge(context, clusters, quick=interval is not None) if for_people or check else []
     verdicts = [verdict for _, verdict in judged]
@@ -115,13 +115,13 @@ def _ask_and_judge(
 
 def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> None:
     """Prints the newest events that fit on the screen, at most ten."""
-    if len(clusters) > 1 or not clusters[0].journal.events:
+    if len(clusters) > 1 or not clusters[0].event_history.events:
         return
     from pgctl.cli.views import events
 
     room = watch.lines_left() - 1
     for count in range(min(10, room), 0, -1):
-        text = formats.format_output(events.render(clusters[0].journal, None, count), Format.PRETTY)
+        text = formats.format_output(events.render(clusters[0].event_history, None, count), Format.PRETTY)
         if text.count("\n") <= room:  # a long event takes several lines
             context.print_text(f"\n{text}")
             return
@@ -140,7 +140,7 @@ def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[
     from pgctl.cli import fleet
     from pgctl.cli.views import namespace
 
-    for entry in fleet.read(context, patterns, journal=False):
+    for entry in fleet.read(context, patterns, event_history=False):
         if isinstance(entry, fleet.Unread):
             yield namespace.unread_row(*entry)
         else:
@@ -182,9 +182,9 @@ def _now(context: CommandContext) -> str:
     return f"{now:%Y-%m-%d %H:%M:%S %Z}" if watch.for_people(context) else f"{now:%Y-%m-%d %H:%M:%S}"
 
 
-def read_clusters(context: CommandContext, names: Sequence[str], *, journal: bool = False) -> tuple[Cluster, ...]:
+def read_clusters(context: CommandContext, names: Sequence[str], *, event_history: bool = False) -> tuple[Cluster, ...]:
     """Reads each named cluster, else the configured one. Raises NoSuchCluster, StoreUnreachable."""
-    clusters = tuple(context.read_keys(name, journal=journal) for name in dict.fromkeys(names or (None,)))
+    clusters = tuple(context.read_keys(name, event_history=event_history) for name in dict.fromkeys(names or (None,)))
     for cluster in clusters:
         context.warn(*(f"{cluster.scope}: {note}" for note in context.store(cluster.scope).notes))
     return tuple(map(context.with_alarms, clusters))

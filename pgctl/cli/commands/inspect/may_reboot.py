@@ -39,8 +39,8 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
         other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
-    if reading.cluster is not None and context.own_etcd and not reading.votes:
-        reasons += (reboot.VOTES_UNREAD,)
+    if reading.cluster is not None and context.own_etcd and not reading.etcd_members:
+        reasons += (reboot.ETCD_MEMBERS_UNREAD,)
     unchecked = () if reasons else reboot.unchecked(reading, name)
     consent = (f"{name} may go down now.", *(f"Not checked: {each}." for each in unchecked))
     lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else consent

@@ -39,7 +39,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
     """Print the cluster-wide settings."""
     scope = context.scope(cluster)
     try:
-        found = context.read_keys(scope, journal=False)
+        found = context.read_keys(scope, event_history=False)
     except StoreUnreachable as error:
         config = cluster_documents.read_config(without_store.last_reading(context, scope, schema.CONFIG) or "")
         if config is None:

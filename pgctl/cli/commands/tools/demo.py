@@ -137,7 +137,7 @@ def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
         deadline = context.deadline(_UP_TIME)
         while context.clock.now() < deadline and child.poll() is None:
             with suppress(PgctlError):  # the DCS need not answer yet, nor hold the cluster
-                cluster = context.read_cluster(journal=False)
+                cluster = context.read_cluster(event_history=False)
                 for member in cluster.members:
                     context.print_progress(f"  {member.name}", f"{member.role}, {member.state}")
                 if membership.complete(cluster, [node.name for node in made.nodes]):

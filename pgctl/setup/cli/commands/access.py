@@ -72,7 +72,7 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
 def _read_scope(context: CommandContext) -> str:
     """Returns the cluster's name, once it is known that the cluster exists and that its DCS is at hand."""
     context.require_dcs()
-    return context.read_cluster(journal=False).scope
+    return context.read_cluster(event_history=False).scope
 
 
 def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifetime: float) -> None:
@@ -85,7 +85,7 @@ def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifet
         raise UsageError("an access file is always YAML", hint="Leave out --format.")
     _make_stdout_private()
     context.require_dcs()
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     members = [member for member in membership.with_silent(cluster) if member.api_url]
     if not members:
         raise RequestRefused(f"no agent of {cluster.scope} is known", hint="Start the agents first.")

@@ -126,7 +126,7 @@ def join(
         steps = (*steps, File(layout.configuration, text))
     host.Worker(layout).run(steps)
     _start(context, text, here, new, member, placed)
-    return ExitCode.DONE if new.witness else outcome.confirm(context, context.read_cluster(journal=False), new.name)
+    return ExitCode.DONE if new.witness else outcome.confirm(context, context.read_cluster(event_history=False), new.name)
 
 
 def _as_configured(text: str, new: Newcomer, name: str | None, address: str | None) -> Newcomer:
@@ -196,7 +196,7 @@ def _write_placement(text: str, placed: Placement) -> str:
 def _start_server(context: CommandContext, text: str, here: Host, delay: str | None) -> None:
     """Starts the agent with the configuration `text`, and waits until its server follows the leader."""
     _, name = configuration.names(text)
-    cluster = context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
+    cluster = context.read_cluster(event_history=False)  # fails early with the cause, such as a missing file of the DCS
     _warn_of_site(context, cluster, name, placement.site_in(text))
     sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
     sizes |= json_values.fields(configuration.section(text, "postgresql").get("parameters"))
@@ -213,7 +213,7 @@ def _start_server(context: CommandContext, text: str, here: Host, delay: str | N
 
 def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
     """Stores a witness's site in the cluster's settings, directly in the DCS: a witness has no password for the agents."""
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     _warn_of_site(context, cluster, name, site)
     if cluster.settings.witness_sites.get(name) != site:
         settings_operations.write(context, cluster, {"witness_sites": {name: site}}, "a witness has no agent")
@@ -227,7 +227,7 @@ def _warn_of_site(context: CommandContext, cluster: Cluster, name: str, site: st
 def _check_proxies(context: CommandContext) -> None:
     """Names a missing package before this host's etcd counts for the quorum. Raises ConfigError."""
     try:
-        proxies.check_for_cluster(context.read_cluster(journal=False))
+        proxies.check_for_cluster(context.read_cluster(event_history=False))
     except (StoreUnreachable, NoSuchCluster):
         pass  # an interrupted run may have left etcd waiting for this host; `proxies.install` checks again
     except ConfigError as error:

@@ -80,7 +80,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     hosts.use_file_of_agent(context)
     leader = _await_primary(context, name)
     context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
-    return outcome.confirm(context, context.read_cluster(journal=False))
+    return outcome.confirm(context, context.read_cluster(event_history=False))
 
 
 def _await_primary(context: CommandContext, name: str) -> str:
@@ -91,7 +91,7 @@ def _await_primary(context: CommandContext, name: str) -> str:
     deadline, why = context.deadline(_PRIMARY_WITHIN), ""
     while context.clock.now() < deadline:
         with suppress(StoreUnreachable):
-            cluster = context.read_cluster(journal=False)
+            cluster = context.read_cluster(event_history=False)
             statuses = member_operations.ask_cluster(context, cluster)
             leader = statuses.get(cluster.leader_name or "")
             if leader is not None and leader.reachable and membership.is_leading(cluster.leader_member):

@@ -60,7 +60,7 @@ def rotate(
     if witness:
         _witness(context, text, *witness)
         return ExitCode.DONE
-    before = context.read_cluster(journal=False)
+    before = context.read_cluster(event_history=False)
     if what == Secret.CA:
         _ca(context, given, yes=yes)
     else:

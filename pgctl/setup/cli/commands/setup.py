@@ -143,7 +143,7 @@ def setup(
     proxies.install(context, front, ask=not yes)
     host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))
     hosts.act_as_owner(keep_root=False)
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     _check_outcome(context, cluster, member, has_proxies=all_proxies.given)
     applications.admit(context, cluster, database, networks)
     if database:
@@ -242,7 +242,7 @@ def _fast_failover(context: CommandContext, wanted: bool | None) -> tuple[Call, 
     """The step that changes the cluster-wide setting, if an option asks for that."""
 
     def change() -> None:
-        cluster = context.read_cluster(journal=False)
+        cluster = context.read_cluster(event_history=False)
         settings_operations.change(context, cluster, {"fast_failover": wanted or None}, "a change of fast_failover")
         context.print_message(
             "Fast failover is on. `pgctl status` says whether it is in effect." if wanted else "Fast failover is off."

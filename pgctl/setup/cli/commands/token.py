@@ -48,7 +48,7 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
 
 def _for_standby_cluster(context: CommandContext) -> str:
     """Creates a token, and returns the command that makes a standby cluster with it. Raises PgctlError."""
-    cluster = context.read_cluster(journal=False)
+    cluster = context.read_cluster(event_history=False)
     if cluster.settings.pair is not None:
         hint = "Its further hosts join by `pgctl token new` there. To replace it, run `pgctl unpair` first."
         raise RequestRefused(f"{cluster.scope} is paired with {cluster.settings.pair.partner} already", hint=hint)

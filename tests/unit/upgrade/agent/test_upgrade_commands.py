@@ -45,7 +45,7 @@ def test_an_order_to_upgrade_becomes_a_plan_in_the_store(client: CommandClient) 
 
 
 def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the_way_back(client: CommandClient) -> None:
-    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", first="a", former=15, back="b")
+    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", new_primary="a", former=15, rollback_member="b")
     client.write("leader", "a")
     server = replace(view().server, phase=Phase.PRIMARY, version=170005)
 
@@ -62,15 +62,15 @@ def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the
         return answer.body
 
     client.write("members/b", '{"state":"running","conn_url":"postgres://10.0.0.2:5432/postgres"}')
-    following = kept._replace(back_step=Step.FOLLOWING)
+    following = kept._replace(rollback_step=Step.FOLLOWING)
     assert "does not follow: it broke" in refusal(kept._replace(fault="it broke"), {"way": "back"})
-    assert "no member keeps" in refusal(following._replace(back_step=Step.GIVEN_UP), {"way": "back"})
+    assert "no member keeps" in refusal(following._replace(rollback_step=Step.GIVEN_UP), {"way": "back"})
     assert "`pgctl upgrade --finish` ends that" in refusal(following, {"to": 18, "way": "live"})
     answer, stored = order("POST", following, {"way": "back"})
     assert answer is not None and answer.status == 202 and stored == following.turned(Step.FOLLOWING)
     answer, stored = order("DELETE", following)
-    assert answer is not None and answer.status == 202 and stored == following._replace(back_step=Step.GIVEN_UP)
-    answer, stored = order("DELETE", following._replace(back="", back_step=Step.GIVEN_UP, fault="it broke"))
+    assert answer is not None and answer.status == 202 and stored == following._replace(rollback_step=Step.GIVEN_UP)
+    answer, stored = order("DELETE", following._replace(rollback_member="", rollback_step=Step.GIVEN_UP, fault="it broke"))
     assert answer is None and not stored.fault and len(client.long_commands) == 1, "nothing is left but files"
 
 
@@ -85,7 +85,9 @@ def answer_to(client: CommandClient, plan: UpgradePlan, body: Mapping[str, objec
     return client.order("POST", "/upgrade", body, seen), read_upgrade(client.shared_store.rows["upgrade"].value)
 
 
-LIVE_PLAN = UpgradePlan(17, LIVE, Step.FOLLOWING, "a", "1", "2", first="b", former=15, back="a", format=FORMAT)
+LIVE_PLAN = UpgradePlan(
+    17, LIVE, Step.FOLLOWING, "a", "1", "2", new_primary="b", former=15, rollback_member="a", format=FORMAT
+)
 
 
 def test_an_upgrade_can_be_cancelled_until_the_switch(client: CommandClient) -> None:
@@ -94,7 +96,7 @@ def test_an_upgrade_can_be_cancelled_until_the_switch(client: CommandClient) -> 
     assert answer_to(client, LIVE_PLAN, {**cancel, "dry_run": True}, view())[1] == LIVE_PLAN
     assert "cancelled" in answer_to(client, LIVE_PLAN, cancel, view())[1].fault
     assert answer_to(client, in_place, cancel, view())[1].step == Step.GIVEN_UP
-    kept = LIVE_PLAN._replace(step=Step.DONE, leader="b", first="a", back="b", back_step=Step.FOLLOWING)
+    kept = LIVE_PLAN._replace(step=Step.DONE, leader="b", new_primary="a", rollback_member="b", rollback_step=Step.FOLLOWING)
     assert answer_to(client, kept.turned(Step.FOLLOWING), cancel, view())[1]._replace(fault="") == kept
     switching = replace(view(), job=JobState(HandOverUpgrade(), Instant(0), taken=Owns.SERVER))
     for plan, seen in (
@@ -121,7 +123,7 @@ def test_a_fallback_is_forced_only_while_nobody_else_takes_over(client: CommandC
         answer, stored = answer_to(client, lost, force, refusing)
         assert answer.status == 409 and words in answer.body and stored == lost
     stored = answer_to(client, lost, force, waited)[1]
-    assert (stored.to, stored.first, stored.new, stored.fallback) == (15, "a", "1", FORCED) and stored.unclaimed
+    assert (stored.to, stored.new_primary, stored.new, stored.fallback) == (15, "a", "1", FORCED) and stored.unclaimed
 
 
 def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(client: CommandClient, monkeypatch) -> None:
@@ -136,8 +138,8 @@ def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(client: Com
     asked.services.published_state.last_view = view()
     client.write("leader", "a")
     client.write("members/b", '{"state":"running","conn_url":"postgres://10.0.0.2:5432/postgres"}')
-    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", first="a", former=15, back="b")
-    following = kept._replace(back_step=Step.FOLLOWING)
+    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", new_primary="a", former=15, rollback_member="b")
+    following = kept._replace(rollback_step=Step.FOLLOWING)
     for plan, status in ((kept, 409), (following, 503), (following, 200)):
         client.write("upgrade", write_upgrade(plan))
         assert asked.reply("/upgrade", {"way": "back", "dry_run": True}).status == status

@@ -20,7 +20,9 @@ from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict.reading import Reading
 from tests.unit.cli.fake_cluster import FakeCluster
 
-KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
+KEPT = UpgradePlan(
+    17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a", rollback_step=Step.FOLLOWING
+)
 MB = 1024**2
 AT = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -87,7 +89,7 @@ def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes:
     assert words in cluster_view.footer(cluster)[0]
     (found,) = doctor.no_rollback(cluster, Reading("prod", AT))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
-    finished = led_by("b", KEPT._replace(back_step=Step.GIVEN_UP, back=""))
+    finished = led_by("b", KEPT._replace(rollback_step=Step.GIVEN_UP, rollback_member=""))
     assert cluster_view.footer(finished) == () and not list(doctor.no_rollback(finished, Reading("prod", AT)))
     assert not list(doctor.no_rollback(led_by("b"), Reading("prod", AT)))
 
@@ -96,8 +98,8 @@ def test_nobody_waits_for_the_former_version_to_stream() -> None:
     cluster = led_by("b")
     assert major.missing(cluster) == {"c"}
     assert "a keeps PostgreSQL 15, and receives all changes for a rollback." in major.describe(KEPT, cluster)
-    assert major.missing(led_by("b", KEPT._replace(back_step=""))) == {"a", "c"}
-    assert major.missing(led_by("b", KEPT._replace(back_step=Step.GIVEN_UP))) == {"a", "c"}
+    assert major.missing(led_by("b", KEPT._replace(rollback_step=""))) == {"a", "c"}
+    assert major.missing(led_by("b", KEPT._replace(rollback_step=Step.GIVEN_UP))) == {"a", "c"}
 
 
 def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> None:
@@ -110,7 +112,7 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
         assert prod.run("upgrade", *arguments).exit_code == 2, arguments
     refused = prod.run("upgrade", "--back", "--force")
     assert refused.exit_code == 1 and "no member keeps a former major version" in refused.stderr
-    prod.put("upgrade", json.loads(write_upgrade(KEPT._replace(first="a", leader="b", back="b"))))
+    prod.put("upgrade", json.loads(write_upgrade(KEPT._replace(new_primary="a", leader="b", rollback_member="b"))))
     prod.agent("a").answers["POST", "/upgrade"] = (503, "the schema has changed: table t")
     for way in ("--dry-run", "--force"):
         tried = prod.run("upgrade", "--back", way)
@@ -146,7 +148,7 @@ def test_a_dry_run_does_not_follow_an_upgrade_that_is_under_way(
 
 
 def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
-    cluster = led_by("a", KEPT._replace(step=Step.FOLLOWING, back_step=""))
+    cluster = led_by("a", KEPT._replace(step=Step.FOLLOWING, rollback_step=""))
     cloning = cluster.members[2]._replace(upgrade=UpgradeProgress("cloning", bytes=MB, bytes_total=4 * MB, seconds_left=90))
     cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
     note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90 s left; replication lag 2 MB."

@@ -446,7 +446,7 @@ def test_what_stands_in_the_way_in_place_is_named_before_anybody_is_asked() -> N
 def test_what_stands_in_the_way_of_a_live_upgrade_is_named_and_its_steps_are_told() -> None:
     faulty = replace(CLEAR, wal_level="replica")
     assert len(major.forecast_live(state(), faulty, checks.obstacles(faulty)).problems) == 1
-    plan = UpgradePlan(17, LIVE, Step.PUBLISHED, "a", first="b")
+    plan = UpgradePlan(17, LIVE, Step.PUBLISHED, "a", new_primary="b")
     found = state(member("a", "primary", 1), member("b", "replica", 1))._replace(upgrade=plan)
     assert list(major.describe(plan, found)) == ["b is converted to PostgreSQL 17, while a keeps serving clients."]
     assert list(major.describe(plan._replace(fault="it broke"), found)) == ["The upgrade is being given up: it broke"]

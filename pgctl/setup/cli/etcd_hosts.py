@@ -24,12 +24,12 @@ def read(context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdSt
 
 def line(context: CommandContext, options: Mapping[str, object]) -> str:
     """Returns the line below the members that says how many etcd members may fail."""
-    votes = read(context, options)
+    statuses = read(context, options)
     joining = "".join(
         f"etcd: {name} has not finished its join; if it was given up: pgctl forget {name}\n"
-        for name in (learners(context, options) if votes else ())
+        for name in (learners(context, options) if statuses else ())
     )
-    return f"{describe(votes)}\n{joining}" if votes else ""
+    return f"{describe(statuses)}\n{joining}" if statuses else ""
 
 
 def learners(context: CommandContext, options: Mapping[str, object]) -> dict[str, EtcdMember]:
@@ -41,7 +41,7 @@ def learners(context: CommandContext, options: Mapping[str, object]) -> dict[str
 
 def names(context: CommandContext, options: Mapping[str, object]) -> set[str]:
     """Returns the names that `remove` takes."""
-    return {vote.name for vote in read(context, options)} | learners(context, options).keys()
+    return {status.name for status in read(context, options)} | learners(context, options).keys()
 
 
 def remove(context: CommandContext, options: Mapping[str, object], name: str) -> str | None:
@@ -49,12 +49,12 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
-    votes = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
-    vote = next((vote for vote in votes if vote.name == name), None)
+    statuses = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
+    status = next((status for status in statuses if status.name == name), None)
     learner = learners(context, options).get(name)
-    if vote is None and learner is None:
+    if status is None and learner is None:
         return None
-    if learner is None and vote is not None and not vote.problem:
+    if learner is None and status is not None and not status.problem:
         return (
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
