@@ -39,9 +39,10 @@ def upstream_without_lock(view: ReadView) -> Upstream | None:
 
 
 def _must_wait(view: ReadView, upstream: Upstream) -> bool:
+    """Returns whether the standby must not connect to `upstream` until its agent has compared the two servers."""
     leader = view.cluster.leader_name
-    cascades = leader not in (None, upstream.name)
-    if not _has_no_stream(view) or view.upstream_history is not None or cascades:
+    upstream_is_a_standby = leader not in (None, upstream.name)
+    if not _has_no_stream(view) or view.upstream_history is not None or upstream_is_a_standby:
         return False
     if view.server.detached:
         return view.upstream_history_read or leader is None or _operator_may_be_at_work(view)
@@ -49,6 +50,7 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
 
 
 def _has_no_stream(view: View) -> bool:
+    """Returns whether a standby runs here and does not stream. The members of a standby cluster are exempt."""
     is_idle = view.server.phase is Phase.STANDBY and view.server.replication_state != "streaming"
     return is_idle and remote_primary.standby_cluster(view) is None
 

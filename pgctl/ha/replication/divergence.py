@@ -1,4 +1,4 @@
-"""Whether the data here lies on the leader's branch of history. Pure.
+"""This module decides whether the local data have diverged: whether they have WAL that the upstream's history lacks.
 
 `model.wal.timelines` says how branches are compared.
 """
@@ -13,19 +13,20 @@ AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may hav
 
 
 def was_primary(control: ControlData | None) -> bool:
-    """Whether a stopped server last ran as a primary."""
+    """Returns whether pg_control shows that the server last ran as a primary."""
     return control is not None and control.state in _WAS_PRIMARY
 
 
 def diverged(view: View) -> bool | None:
-    """True or False once the leader's history is known; None before.
+    """Returns whether the local data cannot follow the upstream, or None until both sides' positions are known.
 
     A crashed primary without WAL from beyond the fork can follow. pg_rewind would first let it recover by itself, and so
     write WAL before the fork that the leader lacks, where pg_rewind does not look. If the end of its WAL is unknown and its
-    timeline is another than the leader's, it counts as diverged, though that may be `unproven`. A standby replays all WAL
-    that it has.
+    timeline is another than the leader's, it counts as diverged, though without proof (`is_unproven`). A standby replays
+    all WAL that it has.
     """
-    history, server = view.upstream_history, view.server
+    history = view.upstream_history
+    server = view.server
     if history is None:
         return None
     if history.parted:
@@ -39,23 +40,25 @@ def diverged(view: View) -> bool | None:
         return None
     if control.state == "shut down":
         # The checkpoint record starts at checkpoint_lsn and ends beyond it.
-        end = type(control.checkpoint_lsn)(control.checkpoint_lsn + 1)
-        return not timelines.can_follow(history, control.checkpoint_timeline, end)
-    wal = None if server.wal_end == UNKNOWN_END else server.wal_end
-    follows = wal is not None and timelines.can_follow(history, wal.timeline, wal.lsn)
-    if was_primary(control) and not server.to_recover:  # a backup says so too
-        return control.last_timeline != history.timeline and not follows
-    if wal is not None and not follows:
+        after_checkpoint = type(control.checkpoint_lsn)(control.checkpoint_lsn + 1)
+        return not timelines.can_follow(history, control.checkpoint_timeline, after_checkpoint)
+    wal_end = None if server.wal_end == UNKNOWN_END else server.wal_end
+    wal_end_can_follow = wal_end is not None and timelines.can_follow(history, wal_end.timeline, wal_end.lsn)
+    if was_primary(control) and not server.to_recover:  # a base backup's pg_control also looks like a primary's
+        return control.last_timeline != history.timeline and not wal_end_can_follow
+    if wal_end is not None and not wal_end_can_follow:
         return True
-    reached, line = control.minimum_recovery_lsn, control.minimum_recovery_timeline
-    if not reached or not line:
+    min_recovery_lsn = control.minimum_recovery_lsn
+    min_recovery_timeline = control.minimum_recovery_timeline
+    if not min_recovery_lsn or not min_recovery_timeline:
         return not timelines.can_follow(history, control.checkpoint_timeline, control.checkpoint_lsn)
-    return not timelines.can_follow(history, line, reached)
+    return not timelines.can_follow(history, min_recovery_timeline, min_recovery_lsn)
 
 
 def is_unproven(view: View) -> bool:
-    """Whether a crashed primary counts as diverged, and may yet have nothing that the leader's history lacks."""
-    history, control = view.upstream_history, view.server.control
+    """Returns whether a crashed primary counts as diverged, although it may have nothing that the leader's history lacks."""
+    history = view.upstream_history
+    control = view.server.control
     if view.server.phase is not Phase.DOWN or history is None or control is None or control.state == "shut down":
         return False
     if history.parted or not was_primary(control) or not diverged(view):
@@ -64,17 +67,20 @@ def is_unproven(view: View) -> bool:
 
 
 def unseen_by_rewind(view: View) -> bool:
-    """Whether pg_rewind would take both histories for one, and miss differences. Then only a reinitialization helps."""
+    """Returns whether pg_rewind would miss the divergence, so that only a reinitialization helps.
+
+    pg_rewind then takes both histories for the same one.
+    """
     return view.upstream_history is not None and view.upstream_history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
 
 
 def half_rewound(view: View) -> bool:
-    """Whether a rewind was interrupted: the data are neither the old ones nor the leader's."""
+    """Returns whether a rewind was interrupted, so that the data are neither the old ones nor the leader's."""
     return view.upstream_history is not None and view.upstream_history.parted is Parting.HALF_REWOUND
 
 
 def upstream_was_reset(view: View) -> bool:
-    """Whether pg_resetwal has been run on the leader's data, which may therefore lack commits that the data here have."""
+    """Returns whether pg_resetwal was run on the leader's data, which may then lack commits that this member has."""
     return view.upstream_history is not None and view.upstream_history.parted is Parting.WAL_RESET
 
 
@@ -84,10 +90,13 @@ def held_back(view: View) -> bool:
 
 
 def holds_own_wal(view: View) -> bool:
-    """Whether the data may hold WAL that the leader's history lacks; asked before they are replaced. Half rewound data are
-    useless.
+    """Returns whether the data may have WAL that the leader's history lacks. This is asked before they are replaced.
+
+    Half rewound data do not count, because nothing can be recovered from them.
     """
     if half_rewound(view):
         return False
-    found = diverged(view)
-    return (view.server.phase is Phase.PRIMARY or was_primary(view.server.control)) if found is None else found
+    has_diverged = diverged(view)
+    if has_diverged is None:
+        return view.server.phase is Phase.PRIMARY or was_primary(view.server.control)
+    return has_diverged

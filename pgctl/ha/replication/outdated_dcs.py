@@ -1,13 +1,16 @@
-"""A DCS that has lost a promotion, as after it was restored from a snapshot: how to know, and what holds instead. Pure.
+"""This module detects that the DCS has lost a promotion, as after a restore from a snapshot, and corrects the view.
 
 Such a DCS names a former leader in the leader key and in `/sync`, and takes the real timeline for a foreign one. So each
-member keeps the last line of `/history` beside its data, once its data is on that timeline, and tells it to the others.
+member keeps the last line of `/history` beside its data, once its data is on that timeline, and reports it to the others.
 
-Invariant: a member that knows of a later promotion than the DCS does, by its own record or by an answer, decides as if the
-DCS had it. `/history` and the timeline claim then count from that promotion. Which standbys were synchronous since is not
-known, so `/sync` names only the member that was promoted: that is always safe (`sync.planner`). A leader key that names
-another member is from the snapshot, and its holder releases it. The promoted member may still believe in its lease, so the
-others wait for that to end (`vacancy`).
+Invariant: a member that knows of a later promotion than the DCS does, from its own record or from another member's answer,
+decides as if the DCS had it:
+
+- `/history` and the timeline claim count from that promotion.
+- It is not known which standbys have been synchronous since, so `/sync` names only the member that was promoted. That is
+  always safe (`sync.planner`).
+- A leader key that names another member is from the snapshot, and its holder releases it.
+- The promoted member may still believe in its lease, so the others wait for that lease to end (`vacancy`).
 
 If a leader stays all the same, it was started on the old data while no member that knew better answered. The cluster then
 continues with it, and the later data is set aside, never rewound.
@@ -30,57 +33,73 @@ from pgctl.primitives.units import Instant
 
 
 class Outdated(NamedTuple):
-    """Since when another member has been the leader in spite of a lost promotion."""
+    """Remembers since when another member has held the leader lock although the DCS has lost a promotion."""
 
     led_since: Instant | None = None
 
 
 def observe(view: View) -> Outdated:
-    return Outdated(view.began(view.recall(Outdated).led_since) if view.lost_promotion and view.another_leads else None)
+    if view.lost_promotion and view.another_leads:
+        return Outdated(led_since=view.began(view.recall(Outdated).led_since))
+    return Outdated()
 
 
 def promotion_to_record(view: ReadView) -> History | None:
-    """What to keep beside the data; None leaves that as it is. In a standby cluster no member was promoted."""
+    """Returns the last line of `/history` to store beside the data, or None to leave the stored one as it is.
+
+    A standby cluster clears the record, because none of its members was promoted.
+    """
     history = view.cluster.history
     if remote_primary.standby_cluster(view) is not None:
         return History() if view.server.last_promotion.known else None
-    own = view.server.history if view.server.phase is Phase.PRIMARY else None
-    if own is not None and history.timeline < own.timeline and view.cluster.timeline_claim == (own.timeline, view.me):
-        history = updated_history(history, own, view.me, "")  # it accepts writes, and may never read `/history` back
-    named = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
-    reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
-    return History(history.lines[-1:], True) if named and reliable else None
+    own_history = view.server.history if view.server.phase is Phase.PRIMARY else None
+    if (
+        own_history is not None
+        and history.timeline < own_history.timeline
+        and view.cluster.timeline_claim == (own_history.timeline, view.me)
+    ):
+        # This member already accepts writes, and may never read its own promotion back from `/history`.
+        history = updated_history(history, own_history, view.me, "")
+    names_own_timeline = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
+    is_reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
+    return History(history.lines[-1:], True) if names_own_timeline and is_reliable else None
 
 
 def with_lost_promotion(view: View) -> View:
-    """The view with the latest promotion that the DCS has lost, if there is one."""
+    """Returns the view as if the DCS had the latest promotion that any member has recorded.
+
+    A primary that holds the leader lock keeps its view as it is: the cluster continues with its data.
+    """
     if not was_read(view):
         return view
-    cluster, server = view.cluster, view.server
+    cluster = view.cluster
+    server = view.server
     if (
         not cluster.status.optime
         or cluster.upgrade.step == Step.UPGRADED
         or remote_primary.standby_cluster(view) is not None
     ):
         return view
-    told = [
+    records = [
         (server.system_identifier, server.last_promotion),
         *((each.identifier, each.last_promotion) for each in view.peers or ()),
     ]
-    ours = (history for identifier, history in told if not data_assessment.is_foreign(cluster, identifier))
-    last = max(ours, key=lambda history: history.timeline, default=History())
-    won = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
-    recorded = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)
-    if last.timeline <= recorded or (won and server.phase is Phase.PRIMARY):
+    records_of_this_cluster = (
+        history for identifier, history in records if not data_assessment.is_foreign(cluster, identifier)
+    )
+    latest = max(records_of_this_cluster, key=lambda history: history.timeline, default=History())
+    holds_lock_and_runs = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
+    timeline_in_dcs = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)
+    if latest.timeline <= timeline_in_dcs or (holds_lock_and_runs and server.phase is Phase.PRIMARY):
         return view
-    promoted = last.lines[-1].leader
-    sync = SyncState(promoted) if cluster.settings.synchronous and not won else cluster.sync
-    cluster = cluster._replace(history=last, timeline_claim=TimelineClaim(last.timeline, promoted), sync=sync)
-    return replace(view, cluster=cluster, lost_promotion=promoted)
+    promoted_member = latest.lines[-1].leader
+    sync = SyncState(promoted_member) if cluster.settings.synchronous and not holds_lock_and_runs else cluster.sync
+    cluster = cluster._replace(history=latest, timeline_claim=TimelineClaim(latest.timeline, promoted_member), sync=sync)
+    return replace(view, cluster=cluster, lost_promotion=promoted_member)
 
 
 def describe(view: View) -> str | None:
-    """What the DCS has lost; None if nothing."""
+    """Returns a sentence that says which promotion the DCS has lost, or None if it has lost none."""
     if not view.lost_promotion or not was_read(view):
         return None
     lost = f"the promotion of {view.lost_promotion} to timeline {view.cluster.history.timeline}"
@@ -88,11 +107,12 @@ def describe(view: View) -> str | None:
 
 
 def holds_outdated_lock(view: View) -> bool:
-    """Whether the leader key names this member only because the DCS has lost the promotion of another."""
-    won = view.lease.held and view.server.phase is Phase.STANDBY
-    return view.lost_promotion not in ("", view.me) and view.leads and not won and view.server.phase is not Phase.PRIMARY
+    """Returns whether the leader key names this member only because the DCS has lost the promotion of another."""
+    another_was_promoted = view.lost_promotion not in ("", view.me)
+    has_won_election = view.lease.held and view.server.phase is Phase.STANDBY
+    return another_was_promoted and view.leads and not has_won_election and view.server.phase is not Phase.PRIMARY
 
 
 def leader_in_doubt(view: View) -> bool:
-    """Whether the other member's leader key may still be the one from the snapshot, which ends within a ttl."""
+    """Returns whether another member's leader key may still be the one from the snapshot, which expires within a ttl."""
     return bool(view.lost_promotion) and view.since(view.recall(Outdated).led_since) <= 2 * view.settings.ttl

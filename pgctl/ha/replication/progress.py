@@ -1,4 +1,4 @@
-"""How the server here has fared over the last probes: whether it is about to end, and whether its WAL grows. Pure."""
+"""This module remembers what the last probes of the local server showed: whether its WAL grows, and whether it must stop."""
 
 from typing import NamedTuple
 
@@ -9,17 +9,17 @@ from pgctl.primitives.units import Instant
 
 
 class Progress(NamedTuple):
-    """The fields that end in `since` are None while their condition does not hold."""
+    """Remembers when the server was seen in each state. A field that ends in `since` is None outside its state."""
 
     lsn: int | None = None
     wal_grew_at: Instant | None = None
-    """The last probe that found the position further on than the one before."""
+    """When a probe last found that the WAL position had advanced."""
     streamed_at: Instant | None = None
     """When this standby was last seen to stream from a leader."""
     seen_primary: bool = False
     """This agent has seen its server as a primary."""
     stalled_since: Instant | None = None
-    """This standby neither streams nor makes progress."""
+    """This standby does not stream, and its WAL position does not advance."""
     ending_since: Instant | None = None
     """The server is stopping, or must not run on: it has lost its data directory, or hangs and may be a deposed primary."""
     remote_lost_since: Instant | None = None
@@ -27,17 +27,19 @@ class Progress(NamedTuple):
 
 
 def observe(view: View) -> Progress:
-    last, server = view.recall(Progress), view.server
-    grew = server.lsn is not None and last.lsn is not None and server.lsn > last.lsn
+    last = view.recall(Progress)
+    server = view.server
+    wal_grew = server.lsn is not None and last.lsn is not None and server.lsn > last.lsn
     streams = server.replication_state == "streaming"
     may_be_deposed = server.phase is Phase.HUNG and view.another_leads and not server.standby_signal
-    is_to_end = server.phase is Phase.STOPPING or server.lost_data or may_be_deposed
+    is_ending = server.phase is Phase.STOPPING or server.lost_data or may_be_deposed
+    is_stalled = server.phase is Phase.STANDBY and not (streams or wal_grew)
     return Progress(
         lsn=server.lsn,
-        wal_grew_at=view.now if grew else last.wal_grew_at,
+        wal_grew_at=view.now if wal_grew else last.wal_grew_at,
         streamed_at=view.now if view.follows else last.streamed_at,
         seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
-        stalled_since=view.began(last.stalled_since) if server.phase is Phase.STANDBY and not (streams or grew) else None,
-        ending_since=view.began(last.ending_since) if is_to_end else None,
+        stalled_since=view.began(last.stalled_since) if is_stalled else None,
+        ending_since=view.began(last.ending_since) if is_ending else None,
         remote_lost_since=view.began(last.remote_lost_since) if remote_primary.stream_lost(view) else None,
     )

@@ -1,8 +1,8 @@
-"""The remote primary that a standby cluster follows: whether this is a standby cluster, and the remote as an upstream. Pure.
+"""This module decides whether the cluster is a standby cluster, and describes the remote primary that it then follows.
 
-Invariant. A server that was a primary becomes a standby only of a remote that `/config` names. What bootstrap.dcs says
-counts for a cluster that is yet to be made; else a promoted cluster whose DCS was wiped would turn back into what it once
-was.
+Invariant. A server that was a primary becomes a standby only of a remote that `/config` names. bootstrap.dcs counts only
+for a cluster that is yet to be created. Otherwise a promoted cluster whose DCS was wiped would become a standby cluster
+again.
 """
 
 from dataclasses import replace
@@ -19,64 +19,71 @@ _DEFAULT_CLONE_METHODS = ("basebackup",)
 
 
 def standby_cluster(view: View) -> StandbyCluster | None:
-    """`standby_cluster`, if it is in effect."""
-    found = view.settings.standby_cluster
-    if found is None or not was_read(view) or view.cluster.config is not None:
-        return found
-    primary = view.server.phase is Phase.PRIMARY or divergence.was_primary(view.server.control)
-    return None if primary else found
+    """Returns the `standby_cluster` section of the settings if it is in effect, and otherwise None."""
+    section = view.settings.standby_cluster
+    if section is None or not was_read(view) or view.cluster.config is not None:
+        return section
+    is_or_was_primary = view.server.phase is Phase.PRIMARY or divergence.was_primary(view.server.control)
+    return None if is_or_was_primary else section
 
 
 def upstream(view: View, *, slot: bool = False) -> Upstream | None:
-    """The remote as a server to connect to, with its slot for the standby leader; None without an address."""
-    found = standby_cluster(view)
-    if found is None or not (found.host or found.port):
+    """Returns the remote primary as a server to connect to, or None if the settings name none.
+
+    Only the standby leader passes `slot`, to stream through `primary_slot_name`.
+    """
+    section = standby_cluster(view)
+    if section is None or not (section.host or section.port):
         return None
-    name = found.primary_slot_name if slot else None
+    slot_name = section.primary_slot_name if slot else None
     return Upstream(
         NAME,
-        found.host or "localhost",
-        found.port or _DEFAULT_PORT,
-        name,
+        section.host or "localhost",
+        section.port or _DEFAULT_PORT,
+        slot_name,
         view.host.database,
         remote=True,
-        foreign_configuration=found.own_configuration,
+        foreign_configuration=section.own_configuration,
     )
 
 
 def with_archive_settings(view: View, conf: ServerConfig) -> ServerConfig:
-    """A standby's configuration with what the section says for every member, and the delay for the standby leader."""
-    found = standby_cluster(view)
-    if found is None:
+    """Returns `conf` with the recovery settings of `standby_cluster`. The apply delay is only for the standby leader."""
+    section = standby_cluster(view)
+    if section is None:
         return conf
-    leads = conf.upstream is None or conf.upstream.remote
+    follows_remote = conf.upstream is None or conf.upstream.remote
     return replace(
         conf,
         archive_tells_timelines=True,
-        restore_command=found.restore_command,
-        archive_cleanup_command=found.archive_cleanup_command,
-        recovery_min_apply_delay=found.recovery_min_apply_delay if leads else None,
-        create_replica_methods=found.create_replica_methods or _DEFAULT_CLONE_METHODS,
+        restore_command=section.restore_command,
+        archive_cleanup_command=section.archive_cleanup_command,
+        recovery_min_apply_delay=section.recovery_min_apply_delay if follows_remote else None,
+        create_replica_methods=section.create_replica_methods or _DEFAULT_CLONE_METHODS,
     )
 
 
 def initial_config(view: View) -> dict[str, object] | None:
-    """What to write into a missing `/config`: the copy beside the data, or else bootstrap.dcs, with the `standby_cluster`
-    that is in effect.
+    """Returns the settings to write into a missing `/config`, or None if this member has none.
+
+    They come from the copy beside the data, or else from bootstrap.dcs. They have `standby_cluster` only if that is in
+    effect.
     """
-    last = view.host.bootstrap if view.server.kept_settings is None else view.server.kept_settings
-    if last is None:
+    settings = view.host.bootstrap if view.server.kept_settings is None else view.server.kept_settings
+    if settings is None:
         return None
-    found = standby_cluster(view)
-    rest = {key: value for key, value in last.items() if key != "standby_cluster"}
-    if found is None:
-        return rest
-    given = {key: list(value) if isinstance(value, tuple) else value for key, value in found._asdict().items() if value}
-    return {**rest, "standby_cluster": given}
+    section = standby_cluster(view)
+    other_settings = {key: value for key, value in settings.items() if key != "standby_cluster"}
+    if section is None:
+        return other_settings
+    section_document = {
+        key: list(value) if isinstance(value, tuple) else value for key, value in section._asdict().items() if value
+    }
+    return {**other_settings, "standby_cluster": section_document}
 
 
 def stream_lost(view: View) -> bool:
-    """Whether the server should stream from the remote primary, and does not."""
+    """Returns whether this standby leader should stream from the remote primary, and does not."""
     return (
         view.server.phase is Phase.STANDBY
         and view.leads

@@ -1,10 +1,10 @@
-"""Whether the replay of this standby hangs: it stands still with WAL at hand, and PostgreSQL knows no reason. Pure.
+"""This module detects that a standby's replay hangs: it has WAL to replay, does not advance, and PostgreSQL knows no reason.
 
 Such a standby receives and confirms WAL, and may be only a few bytes behind. But its rows grow old, and its promotion would
 not end. A pause, recovery_min_apply_delay and a recovery conflict are reasons: they are intended, and a promotion ends them.
 
-Replay also stands before a record of which only a part has arrived, and then says that it waits for WAL. A process that was
-stopped in that wait says the same, so it is believed only until more WAL arrives in vain.
+Replay also stops before a record of which only a part has arrived, and then reports that it waits for WAL. A startup process
+that was frozen during that wait reports the same. So the report is believed only until more WAL arrives and is not replayed.
 
 Known weakness: one record that takes longer than HANGS_AFTER, as the copy of a large database, looks the same until it ends.
 """
@@ -18,33 +18,36 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, show_duration
 
 HANGS_AFTER = 20.0
-"""Seconds."""
+"""Replay counts as hanging once it has not advanced for this many seconds."""
 
 
 class Standstill(NamedTuple):
-    """The position at which replay stands, and the bytes that it had left when it was first seen there."""
+    """Remembers where replay has stopped, and since when."""
 
-    at: Lsn | None = None
-    left: int = 0
+    replay_lsn: Lsn | None = None
+    backlog: int = 0
+    """The bytes of WAL that were left to replay when replay was first seen at `replay_lsn`."""
     since: Instant | None = None
-    """Since when it is known to have a whole record to replay."""
+    """Since when replay is known to have a whole record to replay."""
     hangs: bool = False
 
 
 def observe(view: View) -> Standstill:
-    server, last = view.server, view.recall(Standstill)
+    server = view.server
+    standstill = view.recall(Standstill)
     if server.phase is Phase.HUNG or (server.phase is Phase.STANDBY and server.problem):
-        return last  # the server was not queried
-    left = replay.left(server.lsn, server.replay_lsn)
-    explained = server.replay_paused or server.delayed_by or server.replay_blockers or server.restored_to
-    if server.phase is not Phase.STANDBY or not left or explained:
+        return standstill  # the server was not queried
+    backlog = replay.left(server.lsn, server.replay_lsn)
+    has_known_reason = server.replay_paused or server.delayed_by or server.replay_blockers or server.restored_to
+    if server.phase is not Phase.STANDBY or not backlog or has_known_reason:
         return Standstill()
-    if last.at != server.replay_lsn:
-        last = Standstill(server.replay_lsn, left)
+    if standstill.replay_lsn != server.replay_lsn:
+        standstill = Standstill(server.replay_lsn, backlog)
     # Without a stream, replay tries its sources in turn for the rest of a record, and so seems busy.
-    busy = not server.awaits_wal and (server.replication_state == "streaming" or last.since is not None)
-    since = view.began(last.since) if busy or left > last.left else None
-    return last._replace(since=since, hangs=view.since(since) >= HANGS_AFTER)
+    claims_to_be_busy = not server.awaits_wal and (server.replication_state == "streaming" or standstill.since is not None)
+    more_wal_has_arrived = backlog > standstill.backlog
+    since = view.began(standstill.since) if claims_to_be_busy or more_wal_has_arrived else None
+    return standstill._replace(since=since, hangs=view.since(since) >= HANGS_AFTER)
 
 
 def hangs(view: View) -> bool:
@@ -52,10 +55,11 @@ def hangs(view: View) -> bool:
 
 
 def problem(view: View) -> str | None:
-    at = view.recall(Standstill).at
-    if at is None or not hangs(view):
+    """Returns the problem to publish in the member key if replay hangs, or None."""
+    replay_lsn = view.recall(Standstill).replay_lsn
+    if replay_lsn is None or not hangs(view):
         return None
     return (
-        f"its replay hangs at {lsns.show(at)}, for more than {show_duration(HANGS_AFTER)} and with WAL at hand: "
+        f"its replay hangs at {lsns.show(replay_lsn)}, for more than {show_duration(HANGS_AFTER)} and with WAL at hand: "
         "see what its startup process waits for in pg_stat_activity, and read the server's log"
     )
