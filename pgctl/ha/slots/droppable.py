@@ -1,4 +1,4 @@
-"""Which replication slots must not be dropped, wanted or not. The gate `ha.irreversible` asks here. Pure."""
+"""This module says which replication slots must not be dropped, even if unwanted. The gate `ha.irreversible` asks it."""
 
 import re
 

@@ -1,7 +1,7 @@
-"""Permanent logical slots: how each comes to a standby, how far it is moved there, and whether it may be relied upon. Pure.
+"""This module decides how a standby gets each permanent logical slot, how far it advances it, and when the slot is ready.
 
 Invariant. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
-confirmed to the leader: behind that a consumer could ask for changes that the slot no longer gives.
+confirmed to the leader: beyond that, a consumer could ask for changes that the slot no longer gives.
 
 PostgreSQL 17 and later have failover slots: a standby synchronizes them itself, and the agent only sets the parameters
 (`with_slot_settings`). That is not possible on a cascading standby, when it is switched off, or when the leader's slot is no
@@ -45,35 +45,37 @@ COPY_AGAIN_AFTER = 300.0
 
 
 class CopiedSlots(NamedTuple):
+    """Remembers which logical slots of this standby are ready for a promotion, and when it may restart to copy more."""
+
     ready_slots: tuple[str, ...] = ()
     copy_slots_at: Instant = Instant(0)
-    """No restart for the sake of a logical slot before this."""
+    """The standby is not restarted to copy a logical slot before this time."""
 
 
 def copy_method(view: ReadView) -> LogicalSlotMethod:
-    """How a permanent logical slot comes to this standby."""
+    """Returns how this standby gets a permanent logical slot: synchronized by PostgreSQL, created here, or copied."""
     return logical_slot_method(
         view.server.version, synchronized=not _slot_sync_is_off(view) and cascading_upstream(view) is None
     )
 
 
 def _slot_sync_is_off(view: View) -> bool:
-    """Whether the operator has configured PostgreSQL not to synchronize slots."""
+    """Returns whether the operator has switched `sync_replication_slots` off."""
     parameters = view.settings.postgresql.get("parameters")
     given = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
     return str(given).lower() in ("off", "false", "no", "0")
 
 
 def cascading_upstream(view: ReadView) -> Member | None:
-    """The running member that this standby streams from instead of the leader."""
-    above = view.host.tags.replicatefrom
-    found = view.cluster.member(above) if above and above != view.me else None
+    """Returns the running member that this standby streams from instead of the leader, or None."""
+    replicate_from = view.host.tags.replicatefrom
+    member = view.cluster.member(replicate_from) if replicate_from and replicate_from != view.me else None
     leader = view.cluster.leader_name
-    return found if found is not None and found.state == State.RUNNING and found.name != leader else None
+    return member if member is not None and member.state == State.RUNNING and member.name != leader else None
 
 
 def wanted(view: ReadView) -> dict[str, WantedSlot]:
-    """The permanent logical slots of this member, by name."""
+    """Returns the permanent logical slots that should exist on this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
     failover = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
@@ -81,7 +83,7 @@ def wanted(view: ReadView) -> dict[str, WantedSlot]:
 
 
 def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
-    """The changes of logical slots; empty if there are none, or no leader."""
+    """Returns the work to do on logical slots. The plan is empty while there is no leader."""
     positions = view.cluster.status.slots
     if view.cluster.config is None or view.cluster.leader is None:
         return LogicalPlan()
@@ -89,97 +91,119 @@ def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
         return _plan_on_primary(view)
     if view.server.phase is not Phase.STANDBY or leader is None:
         return LogicalPlan()
-    how, have, want = copy_method(view), {slot.name: slot for slot in view.server.slots}, wanted(view)
-    known = view.logical or LogicalResult()
-    own = how is LogicalSlotMethod.CREATED
+    method = copy_method(view)
+    existing = {slot.name: slot for slot in view.server.slots}
+    defined = wanted(view)
+    last_result = view.logical or LogicalResult()
+    creates_own_slots = method is LogicalSlotMethod.CREATED
     create = tuple(
         replace(slot, failover=False)
-        for name, slot in want.items()
-        if (own or (how is LogicalSlotMethod.SYNCHRONIZED and name in known.not_failover))
-        and name not in have
+        for name, slot in defined.items()
+        if (creates_own_slots or (method is LogicalSlotMethod.SYNCHRONIZED and name in last_result.not_failover))
+        and name not in existing
         and name in positions
     )
     advance = tuple(
-        (want[name], at) for name, slot in have.items() if name in want and (at := _advance_target(view, slot)) is not None
+        (defined[name], target)
+        for name, slot in existing.items()
+        if name in defined and (target := _advance_target(view, slot)) is not None
     )
-    ask = tuple(
+    unproven_copies = tuple(
         name
-        for name in want
-        if how is LogicalSlotMethod.COPIED and name in have and name not in view.recall(CopiedSlots).ready_slots
+        for name in defined
+        if method is LogicalSlotMethod.COPIED and name in existing and name not in view.recall(CopiedSlots).ready_slots
     )
-    look, sort = _missing_copies(view), _not_yet_synced(view, want) if how is LogicalSlotMethod.SYNCHRONIZED else ()
-    sync = tuple(name for name, slot in have.items() if name in want and _may_replace_with_synced(view, slot))
-    asked = leader if create or ask or look or sort or sync else None
-    return LogicalPlan(create, advance, (), (*ask, feedback_slot(view)) if ask else (), look, sort, asked, sync)
+    check_copyable = _missing_copies(view)
+    check_failover = _not_yet_synced(view, defined) if method is LogicalSlotMethod.SYNCHRONIZED else ()
+    make_synced = tuple(name for name, slot in existing.items() if name in defined and _may_replace_with_synced(view, slot))
+    needs_leader = create or unproven_copies or check_copyable or check_failover or make_synced
+    return LogicalPlan(
+        create=create,
+        advance=advance,
+        read_xmins=(*unproven_copies, feedback_slot(view)) if unproven_copies else (),
+        check_copyable=check_copyable,
+        check_failover=check_failover,
+        leader=leader if needs_leader else None,
+        make_synced=make_synced,
+    )
 
 
 def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
-    """Whether a slot on a standby prevents the server from synchronizing the leader's: it is from this server's time as a
-    primary, or made by this agent.
+    """Returns whether a standby's slot keeps PostgreSQL from synchronizing the leader's slot of the same name.
+
+    Such a slot is left from this server's time as a primary, or was created by this agent.
     """
-    standby = view.server.phase is Phase.STANDBY and view.cluster.leader_name not in (None, view.me)
-    own = slot.type == wanted_slots.LOGICAL and not (slot.synced or slot.temporary)
-    if not (standby and own and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
+    follows_a_leader = view.server.phase is Phase.STANDBY and view.cluster.leader_name not in (None, view.me)
+    is_local_logical = slot.type == wanted_slots.LOGICAL and not (slot.synced or slot.temporary)
+    if not (follows_a_leader and is_local_logical and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
         return False
-    marked = view.logical is not None and slot.name in view.logical.failover
-    return slot.failover or (marked and slot.name in wanted(view))
+    is_failover_slot_on_leader = view.logical is not None and slot.name in view.logical.failover
+    return slot.failover or (is_failover_slot_on_leader and slot.name in wanted(view))
 
 
 def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
-    """Whether to try to replace a sound slot that is in the way. It stays in use until that succeeds."""
+    """Returns whether to try to replace a sound slot with a synchronized one. It stays in use until that succeeds."""
     untouchable = view.settings.pause or slot.active or wanted_slots.ignored(view, slot)
     sound = slot.wal_status != "lost" and not broken(view, slot)
     return blocks_slot_sync(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
 def _not_yet_synced(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
-    """Slots that PostgreSQL does not synchronize here, or not yet: the leader's may be no failover slots."""
-    kept = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
+    """Returns the slots that PostgreSQL does not synchronize here, perhaps because the leader's are no failover slots."""
+    synced = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
     positions = view.cluster.status.slots
-    return tuple(name for name in want if name in positions and name not in kept)
+    return tuple(name for name in want if name in positions and name not in synced)
 
 
 def _plan_on_primary(view: ReadView) -> LogicalPlan:
-    want, have = wanted(view), {slot.name: slot for slot in view.server.slots}
-    unknown = bool(view.server.problem)  # which slots it has
-    create = tuple(slot for name, slot in want.items() if not (name in have or unknown or name in lost_slots.names(view)))
-    plain = tuple(
+    """Plans to create the missing slots, unless they are lost, and to turn the existing ones into failover slots."""
+    defined = wanted(view)
+    existing = {slot.name: slot for slot in view.server.slots}
+    slots_are_unknown = bool(view.server.problem)
+    create = tuple(
+        slot
+        for name, slot in defined.items()
+        if not (name in existing or slots_are_unknown or name in lost_slots.names(view))
+    )
+    make_failover = tuple(
         name
-        for name, slot in have.items()
-        if name in want
-        and want[name].failover
+        for name, slot in existing.items()
+        if name in defined
+        and defined[name].failover
         and slot.type == wanted_slots.LOGICAL
         and not (slot.failover or slot.active or wanted_slots.ignored(view, slot))
     )
-    return LogicalPlan(create, (), plain)
+    return LogicalPlan(create=create, make_failover=make_failover)
 
 
 def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
-    """The position to which to advance a slot on a standby; None if it is there, or if PostgreSQL advances it."""
-    servers = slot.synced or slot.temporary
-    mine = slot.type == wanted_slots.LOGICAL and not (servers or slot.active or wanted_slots.ignored(view, slot))
-    position = view.cluster.status.slots.get(slot.name, 0)
-    goal = Lsn(min(position, view.server.replay_lsn or 0))
-    mine = mine and not broken(view, slot)
-    return goal if mine and slot.confirmed_flush_lsn is not None and goal > slot.confirmed_flush_lsn else None
+    """Returns the position to which to advance a standby's slot, or None if the agent should not move it."""
+    postgresql_advances_it = slot.synced or slot.temporary
+    agent_advances_it = slot.type == wanted_slots.LOGICAL and not (
+        postgresql_advances_it or slot.active or wanted_slots.ignored(view, slot)
+    )
+    confirmed_on_leader = view.cluster.status.slots.get(slot.name, 0)
+    target = Lsn(min(confirmed_on_leader, view.server.replay_lsn or 0))
+    is_behind = slot.confirmed_flush_lsn is not None and target > slot.confirmed_flush_lsn
+    return target if agent_advances_it and not broken(view, slot) and is_behind else None
 
 
 def broken(view: View, slot: Slot) -> bool:
-    """Whether this slot is unusable: its WAL is gone, or the server has invalidated it."""
+    """Returns whether this slot is unusable, because its WAL is gone or the server has invalidated it."""
     return view.logical is not None and (slot.name, slot.confirmed_flush_lsn) in view.logical.broken
 
 
 def feedback_slot(view: ReadView) -> str:
-    """The leader's physical slot that receives this standby's feedback: its own, or that of the standby between them."""
-    above = cascading_upstream(view)
-    return slot_name(above.name if above is not None else view.me)
+    """Returns the leader's physical slot that gets this standby's feedback: its own, or that of its cascading upstream."""
+    upstream = cascading_upstream(view)
+    return slot_name(upstream.name if upstream is not None else view.me)
 
 
 # --- readiness ------------------------------------------------------------------------------------------------------
 
 
 def ready(view: ReadView, slot: Slot) -> bool:
-    """Whether the consumer of this slot would miss nothing if this standby were promoted now."""
+    """Returns whether the consumer of this slot would miss nothing if this standby were promoted now."""
     if slot.wal_status == "lost" or slot.temporary or slot.confirmed_flush_lsn is None:
         return False
     if slot.synced or slot.failover:  # the latter is from this server's time as the primary
@@ -188,31 +212,32 @@ def ready(view: ReadView, slot: Slot) -> bool:
 
 
 def _version_copies_slots(view: View) -> bool:
+    """Returns whether a standby of this PostgreSQL version gets its slots as copies of the leader's files."""
     return logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED
 
 
 def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
-    """Whether the consumer has reached the position of a slot that this standby has created."""
+    """Returns whether the consumer has reached the position at which a slot that this standby created begins."""
     begins = slot.confirmed_flush_lsn
     return not _version_copies_slots(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
 
 
 def unready(view: View) -> tuple[str, ...]:
-    """Logical slots that a promotion here would break: the cluster has them, and they are missing or not ready here.
+    """Returns the logical slots that a promotion here would break, because they are missing or not ready on this standby.
 
     Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
     """
-    known = as_last_read(view)
-    if known is None or view.server.phase is not Phase.STANDBY or view.host.never_leads:
+    last_read_view = as_last_read(view)
+    if last_read_view is None or view.server.phase is not Phase.STANDBY or view.host.never_leads:
         return ()
-    have = {slot.name: slot for slot in view.server.slots}
-    names = wanted_slots.permanent_logical(known).keys() & known.cluster.status.slots.keys()
-    names |= {name for name, slot in have.items() if slot.synced and slot.temporary}
-    return tuple(name for name in sorted(names) if not (name in have and ready(known, have[name])))
+    existing = {slot.name: slot for slot in view.server.slots}
+    names = wanted_slots.permanent_logical(last_read_view).keys() & last_read_view.cluster.status.slots.keys()
+    names |= {name for name, slot in existing.items() if slot.synced and slot.temporary}
+    return tuple(name for name in sorted(names) if not (name in existing and ready(last_read_view, existing[name])))
 
 
 def leaves_gap(view: ReadView, slot: Slot) -> bool:
-    """Whether the consumer of this slot would miss changes after a promotion here, and get no error.
+    """Returns whether the consumer of this slot would miss changes after a promotion here, and get no error.
 
     That is so if the slot begins after the consumer's position, or if the consumer is ahead of all WAL here: it would skip
     what this server writes up to there. A copy that is not proven ready is kept, as a new agent cannot prove any without a
@@ -220,21 +245,21 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
     """
     if slot.name not in wanted_slots.permanent_logical(view) or slot.synced or slot.wal_status == "lost":
         return False
-    if (consumer := view.cluster.status.slots.get(slot.name)) is None:
+    if (consumer_lsn := view.cluster.status.slots.get(slot.name)) is None:
         return slot.name in lost_slots.names(view)
     # A standby asks for WAL only when it has replayed its own: before that its position says little.
-    ahead = view.server.receive_lsn is not None and consumer > (view.server.lsn or 0)
-    return ahead or not (_version_copies_slots(view) or ready(view, slot))
+    consumer_is_ahead = view.server.receive_lsn is not None and consumer_lsn > (view.server.lsn or 0)
+    return consumer_is_ahead or not (_version_copies_slots(view) or ready(view, slot))
 
 
 def warning(view: View) -> tuple[str, ...]:
-    """A warning for a promotion, as a sentence."""
+    """Returns the warning to log at a promotion if some logical slots are not ready."""
     names = unready(view)
     return (f"logical slots {', '.join(names)} are not ready here: their consumers may miss changes",) if names else ()
 
 
 def problems(view: View) -> tuple[str, ...]:
-    """A problem for each slot that this standby should keep, and that a failover to it would lose."""
+    """Returns a problem for each slot that this standby should keep, and that a failover to it would lose."""
     known = as_last_read(view)
     return tuple(
         f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
@@ -243,37 +268,40 @@ def problems(view: View) -> tuple[str, ...]:
 
 
 def observe(view: View) -> CopiedSlots:
-    """The slots that were found ready, without those that are gone.
+    """Returns the slots that are ready now: those that were and still exist, and those that have become ready.
 
     A new leader's catalogs are protected by other slots, so all copies are compared again. Any other slot stays ready, even
     if a new leader knows only an earlier position of its consumer.
     """
-    found = view.recall(CopiedSlots)
+    remembered = view.recall(CopiedSlots)
     if view.ended is not None and isinstance(view.ended.job, CopySlots):
-        found = found._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
-    known = as_last_read(view)
-    if known is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
-        return found
-    have = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
-    same_leader = known.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
-    kept = found.ready_slots if same_leader or not _version_copies_slots(view) else ()
-    primary = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
-    good = [
+        remembered = remembered._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
+    last_read_view = as_last_read(view)
+    if last_read_view is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
+        return remembered
+    existing = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
+    same_leader = last_read_view.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
+    still_ready = remembered.ready_slots if same_leader or not _version_copies_slots(view) else ()
+    all_are_ready = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
+    ready_slots = [
         slot.name
-        for slot in have
-        if primary or slot.name in kept or _consumer_has_reached(known, slot) or _catalog_rows_are_kept(known, slot)
+        for slot in existing
+        if all_are_ready
+        or slot.name in still_ready
+        or _consumer_has_reached(last_read_view, slot)
+        or _catalog_rows_are_kept(last_read_view, slot)
     ]
-    return found._replace(ready_slots=tuple(sorted(good)))
+    return remembered._replace(ready_slots=tuple(sorted(ready_slots)))
 
 
 def _catalog_rows_are_kept(view: ReadView, copy: Slot) -> bool:
-    """L ≤ S and P ≤ S, each known."""
+    """Returns whether the leader still has the catalog rows that `copy` needs: L ≤ S and P ≤ S in the module's proof."""
     xmins = dict(view.logical.xmins) if view.logical is not None else {}
     return all(_xid_precedes_or_equals(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
 
 
 def _xid_precedes_or_equals(one: int | None, other: int | None) -> bool:
-    """Transaction numbers wrap around: they are compared by their distance."""
+    """Compares two transaction IDs modulo 2³², because they wrap around. Returns False if either is unknown."""
     return one is not None and other is not None and (other - one) % 2**32 < 2**31
 
 
@@ -281,12 +309,13 @@ def _xid_precedes_or_equals(one: int | None, other: int | None) -> bool:
 
 
 def to_copy(view: ReadView) -> tuple[str, ...]:
-    """Slots that are missing on a running standby, and would be copied by a restart now."""
-    found = view.logical.copyable if view.logical is not None else ()
-    return tuple(name for name in _missing_copies(view) if name in found)
+    """Returns the slots that a running standby lacks, and that a restart would copy now."""
+    copyable = view.logical.copyable if view.logical is not None else ()
+    return tuple(name for name in _missing_copies(view) if name in copyable)
 
 
 def _missing_copies(view: ReadView) -> tuple[str, ...]:
+    """Returns the slots that this streaming standby lacks and can get only as copies, unless it has tried recently."""
     if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
         return ()
     if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
@@ -296,49 +325,50 @@ def _missing_copies(view: ReadView) -> tuple[str, ...]:
 
 
 def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
-    """`conf` with the parameters that logical slots need: feedback, synchronization, and the standbys that consumers wait
-    for.
+    """Returns `conf` with the parameters that permanent logical slots need.
+
+    A standby needs hot_standby_feedback and slot synchronization. A primary needs the standbys that consumers wait for.
     """
     logical = [slot for slot in wanted_slots.permanent(view).values() if slot.type == wanted_slots.LOGICAL]
     if not logical or not wanted_slots.use_slots(view) or view.settings.standby_cluster is not None:
         return conf
-    own = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
+    uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if not conf.standby:
-        return replace(conf, confirm_slots=_slots_that_consumers_await(view) if own else ())
-    kept = view.memory.conf
-    if kept is not None and kept.standby and view.cluster.leader is None:
-        # Without a leader the last settings stay: nothing may delay a race.
+        return replace(conf, confirm_slots=_slots_that_consumers_await(view) if uses_failover_slots else ())
+    last_conf = view.memory.conf
+    if last_conf is not None and last_conf.standby and view.cluster.leader is None:
+        # Without a leader the last settings stay: nothing may delay an election.
         return replace(
             conf,
-            hot_standby_feedback=kept.hot_standby_feedback,
-            sync_slots=kept.sync_slots,
-            copy_slots=kept.copy_slots,
-            leader=kept.leader,
+            hot_standby_feedback=last_conf.hot_standby_feedback,
+            sync_slots=last_conf.sync_slots,
+            copy_slots=last_conf.copy_slots,
+            leader=last_conf.leader,
         )
-    mine = wanted_slots.keeps_logical(view)
+    keeps_slots = wanted_slots.keeps_logical(view)
     members = view.cluster.members
-    feeds = any(member.tags.replicatefrom == view.me for member in members)
+    relays_feedback = any(member.tags.replicatefrom == view.me for member in members)
     return replace(
         conf,
-        hot_standby_feedback=mine or feeds or conf.hot_standby_feedback,
-        sync_slots=mine and own and cascading_upstream(view) is None,
-        copy_slots=tuple(sorted(wanted(view))) if mine else (),
-        leader=leader if mine else None,
+        hot_standby_feedback=keeps_slots or relays_feedback or conf.hot_standby_feedback,
+        sync_slots=keeps_slots and uses_failover_slots and cascading_upstream(view) is None,
+        copy_slots=tuple(sorted(wanted(view))) if keeps_slots else (),
+        leader=leader if keeps_slots else None,
     )
 
 
 def _slots_that_consumers_await(view: ReadView) -> tuple[str, ...]:
-    """Slots of the standbys that stream from here and may take over: no consumer may be ahead of them.
+    """Returns the slots of the standbys that stream from here and may be promoted. No consumer may get ahead of them.
 
-    If the server cannot say which of them stream, their keys do.
+    If the server cannot say which of them stream, their member keys do.
     """
     streaming = {slot.name for slot in view.server.slots if slot.active and slot.type == wanted_slots.PHYSICAL}
-    able = [
+    candidates = [
         member
         for member in wanted_slots.members_without_nostream(view)
         if not member.tags.nofailover and member.name != view.me
     ]
     if not view.server.queried:
-        direct = (member for member in able if wanted_slots.should_stream_from_here(view, member, leading=True))
+        direct = (member for member in candidates if wanted_slots.should_stream_from_here(view, member, leading=True))
         streaming = {slot_name(member.name) for member in direct if member.replication_state == "streaming"}
-    return tuple(sorted(streaming.intersection(slot_name(member.name) for member in able)))
+    return tuple(sorted(streaming.intersection(slot_name(member.name) for member in candidates)))

@@ -1,7 +1,7 @@
-"""Permanent logical slots that the cluster has lost: the primary's is invalidated, or a new primary lacks it. Pure.
+"""This module finds the permanent logical slots that are lost: the primary's is invalidated, or a new primary lacks it.
 
 Invariant. A consumer gets every change or an error, never a gap. A new slot begins at the present, and PostgreSQL lets a
-consumer continue there without a word. So the agent creates a slot only if the cluster never had it, or if an operator has
+consumer continue there without an error. So the agent creates a slot only if the cluster never had it, or if an operator has
 dropped it on the primary. The leader names the lost ones in `/status`, so that they stay lost under the next leader.
 
 A standby cluster keeps no logical slots, so it has lost those that it had as a primary cluster. In a pair it has lost the
@@ -18,23 +18,27 @@ from pgctl.model.server.server_state import Phase
 
 
 class KnownSlots(NamedTuple):
+    """Remembers the slots that have existed, to tell a lost slot from one that is yet to be created."""
+
     of_cluster: frozenset[str] = frozenset()
-    """Those that some leader has had. Remembered, as the DCS may lose its keys."""
+    """The slots that some leader has had. They are remembered, because the DCS may lose its keys."""
     here: frozenset[str] = frozenset()
-    """Those that the server here has had since it became the primary. If one of them is gone, it was dropped on purpose."""
+    """The slots that this server has had since it became the primary. If one of them is gone, it was dropped on purpose."""
 
 
 def observe(view: View) -> KnownSlots:
     if not was_read(view):
         return view.recall(KnownSlots)
-    last, status, server = view.recall(KnownSlots), view.cluster.status, view.server
+    last = view.recall(KnownSlots)
+    status = view.cluster.status
+    server = view.server
     last = last._replace(of_cluster=last.of_cluster.union(emptied_dcs.lost_names(view).slots))
     if view.cluster.config is None:
         return last
     here = frozenset[str]() if view.another_leads or server.phase is Phase.STANDBY else last.here
     if server.phase is Phase.PRIMARY:
-        finished = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
-        here |= {slot.name for slot in finished if not slot.temporary}
+        fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
+        here |= {slot.name for slot in fully_created if not slot.temporary}
     defined = wanted_slots.logical_as_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
         return KnownSlots(frozenset(defined), here)
@@ -42,10 +46,15 @@ def observe(view: View) -> KnownSlots:
 
 
 def names(view: ReadView) -> tuple[str, ...]:
-    """The lost slots: as the primary finds them, and for other members as it says. Patroni creates them again."""
+    """Returns the names of the lost slots. The primary finds them itself, and other members read them from `/status`.
+
+    A slot that has a position in `/status` is no longer lost: a Patroni leader creates lost slots again.
+    """
     if view.settings.standby_cluster is not None:
         return tuple(sorted(view.recall(KnownSlots).of_cluster))
-    server, status, defined = view.server, view.cluster.status, wanted_slots.permanent_logical(view)
+    server = view.server
+    status = view.cluster.status
+    defined = wanted_slots.permanent_logical(view)
     if server.phase is not Phase.PRIMARY or server.problem:
         return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
     known = view.recall(KnownSlots)
@@ -55,11 +64,14 @@ def names(view: ReadView) -> tuple[str, ...]:
 
 
 def problems(view: View) -> tuple[str, ...]:
-    """A problem of the leader for each lost slot."""
+    """Returns a problem for each lost slot. Only the leader reports them."""
     if view.server.phase is not Phase.PRIMARY or view.server.problem or not was_read(view) or not view.leads:
         return ()
-    have, defined = {slot.name for slot in view.server.slots}, wanted_slots.permanent_logical(view)
-    return tuple(_describe_invalidated(name) if name in have else _describe_missing(defined[name]) for name in names(view))
+    existing = {slot.name for slot in view.server.slots}
+    defined = wanted_slots.permanent_logical(view)
+    return tuple(
+        _describe_invalidated(name) if name in existing else _describe_missing(defined[name]) for name in names(view)
+    )
 
 
 def _describe_invalidated(name: str) -> str:

@@ -1,4 +1,4 @@
-"""The steps from the replication slots that exist here to those wanted. Pure.
+"""This module plans the steps from the replication slots that exist here to those that are wanted.
 
 Invariant. No slot is dropped if the gate `ha.irreversible` objects, if `ignore_slots` cannot be read, or if the slot is
 wanted and sound. No slot is moved past what this server has replayed, or backwards.
@@ -47,31 +47,34 @@ class Step(StrEnum):
 
 
 def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
-    """The changes of slots; empty if there are none, or if the desired slots are unknown."""
+    """Returns the changes to make to the slots. The plan is empty if the wanted slots are unknown."""
     if view.server.phase not in UP or view.cluster.config is None:
         return SlotPlan()
-    want = wanted_slots.wanted(view, leading=leading)
-    have = {slot.name: slot for slot in view.server.slots}
+    wanted = wanted_slots.wanted(view, leading=leading)
+    existing = {slot.name: slot for slot in view.server.slots}
     steps = {
-        name: step(view, slot, want.get(name), leading=leading) if may_drop else Step.KEEP for name, slot in have.items()
+        name: step(view, slot, wanted.get(name), leading=leading) if may_drop else Step.KEEP
+        for name, slot in existing.items()
     }
-    gone = tuple(name for name, what in steps.items() if what in (Step.DROP, Step.RENEW))
-    physical = (slot for slot in want.values() if slot.type == wanted_slots.PHYSICAL)  # logical ones can take long
+    drop = tuple(name for name, chosen in steps.items() if chosen in (Step.DROP, Step.RENEW))
+    # Creating a logical slot can take long, so `logical_slots` plans that separately.
+    physical = (slot for slot in wanted.values() if slot.type == wanted_slots.PHYSICAL)
     create = tuple(slot for slot in physical if steps.get(slot.name, Step.RENEW) is Step.RENEW)
-    clear, give_up = (tuple(name for name in have if steps[name] is what) for what in (Step.CLEAR_XMIN, Step.GIVE_UP))
-    goals = {
+    clear_xmin = tuple(name for name in existing if steps[name] is Step.CLEAR_XMIN)
+    give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
+    targets = {
         name: _advance_target(view, slot, leading=leading)
-        for name, slot in have.items()
-        if name in want and name not in gone
+        for name, slot in existing.items()
+        if name in wanted and name not in drop
     }
-    goals |= dict.fromkeys(give_up, own_position(view))
-    advance = tuple((name, goal) for name, goal in goals.items() if goal is not None)
-    notes = (*_notes(view, want, gone), *(_GIVEN_UP.format(name) for name in give_up))
-    return SlotPlan(gone, create, advance, notes, clear, give_up)
+    targets |= dict.fromkeys(give_up, own_position(view))
+    advance = tuple((name, target) for name, target in targets.items() if target is not None)
+    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP.format(name) for name in give_up))
+    return SlotPlan(drop, create, advance, notes, clear_xmin, give_up)
 
 
 def before_promotion(view: ReadView) -> SlotPlan:
-    """Drops the logical slots that would give their consumers a gap. They get an error instead (`lost`)."""
+    """Plans to drop the logical slots whose consumers would miss changes. They get an error instead (`lost_slots`)."""
     drop = tuple(
         slot.name
         for slot in view.server.slots
@@ -81,41 +84,48 @@ def before_promotion(view: ReadView) -> SlotPlan:
 
 
 def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
-    """What to do with one slot."""
+    """Returns what to do with an existing slot. `want` is its definition, or None if it is not wanted."""
     if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
     if want is None:
-        unsure = wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
-        return Step.KEEP if unsure else Step.DROP
+        may_be_meant_by_settings = wanted_slots.has_malformed_settings(
+            view
+        ) or slot.name in wanted_slots.invalid_definitions(view)
+        return Step.KEEP if may_be_meant_by_settings else Step.DROP
     if differs(slot, want) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
         return _step_for_physical(view, slot, leading=leading)
     # Nothing would ever advance a standby's copy of a lost slot.
-    of_no_use = another_holds_lock(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
-    return Step.DROP if of_no_use else Step.KEEP
+    is_copy_of_lost_slot = another_holds_lock(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
+    return Step.DROP if is_copy_of_lost_slot else Step.KEEP
 
 
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
-    """What to do with a wanted physical slot that is not in use."""
-    unused = not _owner_should_stream_from_here(view, slot.name, leading=leading)
-    frozen = unused and slot.has_xmin and (another_holds_lock(view) or view.server.phase is Phase.PRIMARY)
+    """Returns what to do with a wanted physical slot that is not in use."""
+    nobody_should_use_it = not _owner_should_stream_from_here(view, slot.name, leading=leading)
+    holds_back_vacuum = (
+        nobody_should_use_it and slot.has_xmin and (another_holds_lock(view) or view.server.phase is Phase.PRIMARY)
+    )
     owner = wanted_slots.owners(view).get(slot.name)
-    if (unused and slot.restart_lsn is None) or (
-        frozen and (membership.is_streaming(owner) or membership.is_leading(owner))
-    ):
+    retains_no_wal = nobody_should_use_it and slot.restart_lsn is None
+    owner_has_wal_from_elsewhere = membership.is_streaming(owner) or membership.is_leading(owner)
+    if retains_no_wal or (holds_back_vacuum and owner_has_wal_from_elsewhere):
         return Step.RENEW
     if _fills_disk(view, slot):
         return Step.GIVE_UP
-    return Step.CLEAR_XMIN if frozen else Step.KEEP
+    return Step.CLEAR_XMIN if holds_back_vacuum else Step.KEEP
 
 
 def _fills_disk(view: ReadView, slot: Slot) -> bool:
-    """Whether a member's slot retains more WAL than there is free space. That leaves room until the next checkpoint.
+    """Returns whether a member's slot retains more WAL than there is free space.
+
+    Giving it up at that point leaves enough disk space until the next checkpoint.
 
     The position of a synchronous standby's slot says what it has confirmed (`data_assessment`), so that one is not moved.
     """
-    disk, sync = view.server.disk, view.cluster.sync
+    disk = view.server.disk
+    sync = view.cluster.sync
     if disk is None or slot.restart_lsn is None:
         return False
     retained = own_position(view) - max(slot.restart_lsn, known_position(view, slot.name))
@@ -125,18 +135,20 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
 
 
 def differs(slot: Slot, want: WantedSlot) -> bool:
-    """Whether an existing slot has the right name, but another type, plugin or database."""
+    """Returns whether an existing slot has the right name, but another type, plugin or database."""
     return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
 
 
 def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
-    """Whether an unusable slot may be created again. A logical one only from the leader's sound one: a new slot would give
-    its consumer a gap instead of an error.
+    """Returns whether the slot is unusable, and may be created again.
+
+    A logical slot may only on a standby, from the leader's sound one. Otherwise the new slot would give its consumer a gap
+    instead of an error.
     """
     if slot.wal_status != "lost" and not logical_slots.broken(view, slot):
         return False
-    standby = view.server.phase is Phase.STANDBY and another_holds_lock(view)
-    return slot.type == wanted_slots.PHYSICAL or (standby and slot.name in view.cluster.status.slots)
+    follows_a_leader = view.server.phase is Phase.STANDBY and another_holds_lock(view)
+    return slot.type == wanted_slots.PHYSICAL or (follows_a_leader and slot.name in view.cluster.status.slots)
 
 
 def another_holds_lock(view: ReadView) -> bool:
@@ -144,9 +156,12 @@ def another_holds_lock(view: ReadView) -> bool:
 
 
 def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
-    """A failover slot belongs to the server and the operator, unless it prevents a synchronized one.
+    """Returns whether this is a failover slot, which the agent leaves to PostgreSQL and the operator.
 
-    In a standby cluster a lost one would only retain WAL. But PostgreSQL lets nobody drop one that it has synchronized.
+    The exception is one that keeps PostgreSQL from synchronizing the leader's slot of that name.
+
+    In a standby cluster a lost slot only retains WAL, and should go. But PostgreSQL lets nobody drop one that it has
+    synchronized.
     """
     if view.settings.standby_cluster is not None and slot.name in lost_slots.names(view):
         return slot.synced
@@ -159,17 +174,17 @@ def _owner_should_stream_from_here(view: ReadView, name: str, *, leading: bool) 
 
 
 def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
-    """The position to which to advance an unused physical slot; None if it is there, or if another one advances it."""
+    """Returns the position to which to advance an unused physical slot, or None if the agent should not move it."""
     if slot.type != wanted_slots.PHYSICAL or slot.active or slot.temporary or slot.restart_lsn is None:
         return None
     if wanted_slots.ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
     if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
         return None  # `/status` may still have the position of the former leader, which is too far for its rewind
-    goal = min(known_position(view, slot.name), own_position(view))
+    target = min(known_position(view, slot.name), own_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):
-        goal = min(goal, _oldest_lsn_for_rewind(view, slot.restart_lsn))
-    return goal if goal > slot.restart_lsn else None
+        target = min(target, _oldest_lsn_for_rewind(view, slot.restart_lsn))
+    return target if target > slot.restart_lsn else None
 
 
 def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
@@ -180,7 +195,7 @@ def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
 
 
 def known_position(view: ReadView, name: str) -> Lsn:
-    """How far the owner of a slot is known to be; 0 if unknown."""
+    """Returns the WAL position that the owner of a slot is known to have reached, or 0 if it is unknown."""
     position = view.cluster.status.slots.get(name, 0)
     member = wanted_slots.owners(view).get(name)
     if member is not None and member.tags.replicatefrom:
@@ -189,37 +204,41 @@ def known_position(view: ReadView, name: str) -> Lsn:
 
 
 def own_position(view: View) -> Lsn:
-    """The position of this server: flushed on a primary, replayed on a standby; 0 if unknown."""
+    """Returns this server's position: the flushed one on a primary, the replayed one on a standby, or 0 if unknown."""
     server = view.server
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
 
 
-def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -> Iterator[str]:
-    """What an operator should know, a sentence each. They stay the same as long as they hold."""
-    by_slot: dict[str, list[str]] = {}
+def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
+    """Yields a sentence for each thing that an operator should know. Its text stays the same while it is true."""
+    members_by_slot: dict[str, list[str]] = {}
     for member in wanted_slots.members_without_nostream(view):
-        by_slot.setdefault(slot_name(member.name), []).append(member.name)
-    for name, members in by_slot.items():
+        members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
+    for name, members in members_by_slot.items():
         if len(members) > 1:
             yield f"members {' and '.join(members)} have one slot name, {name}: rename all but one of them"
     for name, permanent in wanted_slots.permanent(view).items():
-        if name in by_slot and permanent.type == wanted_slots.LOGICAL:
+        if name in members_by_slot and permanent.type == wanted_slots.LOGICAL:
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
     for name in wanted_slots.invalid_definitions(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
-    known = {*want, *by_slot, *wanted_slots.permanent(view)}  # a member that may not be promoted keeps only some of them
-    known.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
+    explained = {
+        *wanted,
+        *members_by_slot,
+        *wanted_slots.permanent(view),
+    }  # a member that may not be promoted keeps only some of them
+    explained.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
     for slot in view.server.slots:
-        if slot.name in gone and slot.name not in known:
+        if slot.name in dropped and slot.name not in explained:
             yield (
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"
             )
-        unwanted = slot.active and (slot.name not in want or differs(slot, want[slot.name]))
-        if unwanted and not _kept_anyway(view, slot):
+        is_in_use_but_unwanted = slot.active and (slot.name not in wanted or differs(slot, wanted[slot.name]))
+        if is_in_use_but_unwanted and not _kept_anyway(view, slot):
             yield f"replication slot {slot.name} is in use and belongs to no member and no setting: it is left alone"
 
 
 def _kept_anyway(view: ReadView, slot: Slot) -> bool:
-    """Whether the slot would stay even if it were not in use."""
+    """Returns whether the slot would stay even if it were not in use."""
     return _is_managed_by_postgresql(view, slot) or droppable.reason_to_keep(view, replace(slot, active=False)) is not None

@@ -1,9 +1,9 @@
-"""Replication slots wanted on this member, and what is said of them in `/status`. Pure.
+"""This module decides which replication slots should exist on this member, and what `/status` says about them.
 
 Every member keeps a physical slot for every other one, so that the next leader still has the WAL that the others lack; one
 tagged nofailover keeps those of its own followers alone. Members gone less than member_slots_ttl ago keep theirs: the leader
 names them, and itself, in `/status`. Permanent slots of the operator are kept by the leader and the possible candidates;
-what `ignore_slots` matches is never touched. `changes` has the steps from the slots that exist to these.
+what `ignore_slots` matches is never touched. `slot_changes` plans the steps that lead to these slots.
 """
 
 from collections.abc import Mapping
@@ -20,11 +20,12 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.merge import SLOTS
 from pgctl.primitives.units import Instant
 
-PHYSICAL, LOGICAL = "physical", "logical"
+PHYSICAL = "physical"
+LOGICAL = "logical"
 
 
 class Retained(NamedTuple):
-    """Member slots with the time when their member was last registered, oldest name first. `names` are those to keep."""
+    """Remembers the member slots to keep, sorted by name, each with the time at which its member was last registered."""
 
     seen: tuple[tuple[str, Instant], ...] = ()
 
@@ -34,31 +35,31 @@ class Retained(NamedTuple):
 
 
 def observe(view: View) -> Retained:
-    """Only the leader keeps these times. For the others its word counts, in `/status`."""
+    """Forgets the times while another member is the leader. Standbys read the retained slots from `/status`."""
     return Retained() if view.another_leads else view.recall(Retained)
 
 
 def retained(view: ReadView) -> Retained:
-    """Slots of present members, this one included, and of those that vanished less than member_slots_ttl ago.
+    """Returns the slots of all present members, and of those that vanished less than member_slots_ttl ago.
 
-    Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway. A drained member
-    counts as present for the time that was announced.
+    It leaves out the slots of members that are to be forgotten, and permanent slots, which are kept anyway. A drained
+    member counts as present for the time that was announced.
     """
     present = {slot_name(member.name): view.now for member in members_without_nostream(view)}
-    before = dict(view.recall(Retained).seen)
-    inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in before}
+    remembered = dict(view.recall(Retained).seen)
+    inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in remembered}
     awaited = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
     drained = {name: view.now for name in awaited if name in view.cluster.status.retain_slots}
-    merged = {**inherited, **before, **drained, **present}
-    keep = view.settings.member_slots_ttl
-    lasting = {name for name, slot in _defined_slots(view.settings).items() if slot.type == PHYSICAL}
-    left_out = lasting | ({slot_name(name) for name in view.forgotten} - present.keys())
-    seen = ((name, at) for name, at in merged.items() if view.now - at <= keep and name not in left_out)
+    last_seen = {**inherited, **remembered, **drained, **present}
+    ttl = view.settings.member_slots_ttl
+    permanent_physical = {name for name, slot in _defined_slots(view.settings).items() if slot.type == PHYSICAL}
+    left_out = permanent_physical | ({slot_name(name) for name in view.forgotten} - present.keys())
+    seen = ((name, at) for name, at in last_seen.items() if view.now - at <= ttl and name not in left_out)
     return Retained(tuple(sorted(seen)))
 
 
 def members_without_nostream(view: ReadView) -> tuple[Member, ...]:
-    """Members that receive WAL by streaming, by name."""
+    """Returns the members that lack the tag `nostream`, sorted by name. They need not be streaming now."""
     return _members_without_nostream(view.cluster)
 
 
@@ -68,7 +69,7 @@ def _members_without_nostream(cluster: Cluster) -> tuple[Member, ...]:
 
 
 def owners(view: ReadView) -> Mapping[str, Member]:
-    """Slot name → the member that streams through it. If two members have the same slot name, the first by name has it."""
+    """Returns the member that each member slot is for, by slot name. If two names collide, the first member has the slot."""
     return _owners(view.cluster)
 
 
@@ -78,13 +79,17 @@ def _owners(cluster: Cluster) -> Mapping[str, Member]:
 
 
 def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) -> bool:
-    """Whether `member` should stream from here: by its tag, or from the leader while its configured upstream is down."""
+    """Returns whether `member` should stream from this server.
+
+    It streams from the member that its tag `replicatefrom` names. Without that tag, or while that member relays no WAL, it
+    streams from the leader.
+    """
     upstream = member.tags.replicatefrom
     if not leading:
         leader = view.cluster.leader_name
         return upstream == view.me and member.name != leader
-    through = view.cluster.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
-    return through is None or not through.relays_wal
+    cascading_upstream = view.cluster.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
+    return cascading_upstream is None or not cascading_upstream.relays_wal
 
 
 def use_slots(view: View) -> bool:
@@ -92,19 +97,21 @@ def use_slots(view: View) -> bool:
 
 
 def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
-    """The slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
+    """Returns the slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
     if not use_slots(view):
         return {}
     names = _wanted_member_slots(view, leading=leading)
     may_lead = leading or not view.host.never_leads
-    found = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
+    slots = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
     for name, slot in permanent(view).items():
-        if may_lead if slot.type == PHYSICAL else keeps_logical(view, leading=leading):
-            found.setdefault(name, slot)
-    return found
+        is_kept_here = may_lead if slot.type == PHYSICAL else keeps_logical(view, leading=leading)
+        if is_kept_here:
+            slots.setdefault(name, slot)
+    return slots
 
 
 def _wanted_member_slots(view: ReadView, *, leading: bool) -> set[str]:
+    """Returns the names of the slots to keep for members: for all of them, or only for this server's own followers."""
     followers = {name for name, member in owners(view).items() if should_stream_from_here(view, member, leading=leading)}
     if not view.settings.member_slots_ttl or (view.host.never_leads and not leading):
         return followers
@@ -113,42 +120,47 @@ def _wanted_member_slots(view: ReadView, *, leading: bool) -> set[str]:
 
 
 def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
-    """Whether this member keeps permanent logical slots: it is the leader, or streams and may take over. Not in a standby
-    cluster.
+    """Returns whether this member keeps the permanent logical slots.
+
+    The leader does, and so does a standby that streams and may be promoted. A standby cluster keeps none.
     """
     may_lead = leading or not (view.host.never_leads or _is_behind_nostream(view))
     return may_lead and view.settings.standby_cluster is None
 
 
 def _is_behind_nostream(view: ReadView) -> bool:
-    """Whether this member, or one above it in the cascade, does not stream: logical positions would never arrive in time."""
+    """Returns whether this member, or one above it in the cascade, has the tag `nostream`.
+
+    The WAL that a logical slot needs to advance would then never arrive in time.
+    """
     if view.host.tags.nostream:
         return True
-    above, seen = view.host.tags.replicatefrom, {str(view.me)}
-    while above and above not in seen:
-        seen.add(above)
-        member = view.cluster.member(above)
+    upstream = view.host.tags.replicatefrom
+    visited = {str(view.me)}
+    while upstream and upstream not in visited:
+        visited.add(upstream)
+        member = view.cluster.member(upstream)
         if member is None:
             return False
         if member.tags.nostream:
             return True
-        above = member.tags.replicatefrom
+        upstream = member.tags.replicatefrom
     return False
 
 
 def permanent(view: View) -> dict[str, WantedSlot]:
-    """The slots of the `slots` setting that this kind of cluster keeps; never one with the name of this member's slot."""
+    """Returns the slots of the `slots` setting for this kind of cluster, except one with the name of this member's slot."""
     own = slot_name(view.me)
     return {name: slot for name, slot in _defined_slots(view.settings).items() if name != own}
 
 
 def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
-    """The permanent logical slots that the cluster's primary keeps."""
+    """Returns the permanent logical slots that the cluster's primary keeps. A standby cluster has none."""
     return logical_as_primary(view) if view.settings.standby_cluster is None else {}
 
 
 def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
-    """The same, but for a standby cluster those that it would keep after its promotion."""
+    """Returns the permanent logical slots that the primary keeps, or that a standby cluster would keep once promoted."""
     if not use_slots(view) or not view.settings.slots:
         return {}
     taken = {*owners(view), slot_name(view.me)}
@@ -162,7 +174,7 @@ def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
 
 
 def member_slot_names(view: ReadView) -> tuple[str, ...]:
-    """The slots that exist only for the sake of members, present or not, or of the partner's."""
+    """Returns the slots that exist only for members, whether present or not, and for the partner cluster of a pair."""
     of_partner = () if view.settings.pair is None else (pair_setting.SLOT,)
     names = {*owners(view), *view.cluster.status.retain_slots, *of_partner} - view.settings.slots.keys()
     return tuple(name for name in sorted(names) if not ignored(view, Slot(name, PHYSICAL, False)))
@@ -170,6 +182,7 @@ def member_slot_names(view: ReadView) -> tuple[str, ...]:
 
 @derived
 def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
+    """Returns the permanent slots that the settings define for this kind of cluster, with the slot for a partner."""
     kind = "standby" if settings.standby_cluster is not None else "primary"
     slots = {name: permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
     pair = settings.pair
@@ -179,11 +192,12 @@ def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
 
 
 def permanent_slot(name: str, definition: object, cluster_type: str) -> WantedSlot | None:
-    """One entry of `slots`; None if it is for the other kind of cluster, or invalid."""
+    """Parses one entry of `slots`. Returns None if it is invalid, or is for the other kind of cluster."""
     document = definition if isinstance(definition, Mapping) else {}
     if document.get("cluster_type") not in (None, "", cluster_type):
         return None
-    database, plugin = document.get("database"), document.get("plugin")
+    database = document.get("database")
+    plugin = document.get("plugin")
     kind = document.get("type") or (LOGICAL if database and plugin else PHYSICAL)
     if kind == LOGICAL:
         return WantedSlot(name, LOGICAL, str(database), str(plugin)) if database and plugin else None
@@ -191,7 +205,7 @@ def permanent_slot(name: str, definition: object, cluster_type: str) -> WantedSl
 
 
 def invalid_definitions(view: View) -> tuple[str, ...]:
-    """Names in `slots` with an invalid definition: such slots are neither created nor dropped."""
+    """Returns the names in `slots` whose definition is invalid. Such slots are neither created nor dropped."""
     return _invalid_definitions(view.settings)
 
 
@@ -205,7 +219,7 @@ def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
 
 
 def has_malformed_settings(view: ReadView) -> bool:
-    """Whether `slots` or `ignore_slots` are malformed: then no slot that they may mean is dropped."""
+    """Returns whether `slots` or `ignore_slots` is malformed. No slot that they might mean is dropped then."""
     config = view.cluster.config
     slots = [value for key in SLOTS if (value := (config or {}).get(key)) is not None]
     matchers = (config or {}).get("ignore_slots") or []
@@ -214,14 +228,15 @@ def has_malformed_settings(view: ReadView) -> bool:
 
 
 def ignored(view: ReadView, slot: Slot) -> bool:
-    """Whether all attributes of one matcher in `ignore_slots` equal this slot's, or whether it belongs to an upgrade under
-    way.
+    """Returns whether the agent leaves this slot alone: `ignore_slots` matches it, or a running upgrade uses it.
+
+    An entry of `ignore_slots` matches if all its attributes equal the slot's.
     """
     if view.cluster.upgrade.keeps(slot.name):
         return True
-    own = {"name": slot.name, "type": slot.type, "database": slot.database, "plugin": slot.plugin}
+    attributes = {"name": slot.name, "type": slot.type, "database": slot.database, "plugin": slot.plugin}
     return any(
-        matcher and all(own.get(key) == value for key, value in matcher.items() if key in own)
+        matcher and all(attributes.get(key) == value for key, value in matcher.items() if key in attributes)
         for matcher in view.settings.ignore_slots
     )
 
@@ -247,21 +262,27 @@ def unmanaged(view: View) -> tuple[str, ...] | None:
 
 
 def positions(view: View) -> dict[str, int]:
-    """Slot name → position for `/status`: logical ones by confirmed flush, physical by restart; this member's by its LSN.
+    """Returns the position of each slot for `/status`, by name.
+
+    That is confirmed_flush_lsn for a logical slot, restart_lsn for a physical one, and the server's LSN for this member's
+    own.
 
     With member_slots_ttl 0 no member keeps slots for members elsewhere, and only permanent ones are written. An invalidated
-    logical slot is left out: a standby must not create one in its place. So is one that is still being created, which
-    would count as lost if that fails.
+    logical slot is left out: a standby must not create one in its place. So is one that is still being created, which would
+    count as lost if that fails.
     """
-    every, kept = bool(view.settings.member_slots_ttl), permanent(view)
-    found = {
+    keeps_member_slots = bool(view.settings.member_slots_ttl)
+    permanent_slots = permanent(view)
+    by_name = {
         slot.name: int(position)
         for slot in view.server.slots
         if slot.type != LOGICAL or (slot.confirmed_flush_lsn and slot.wal_status != "lost")
-        if not slot.temporary and (every or slot.name in kept) and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
+        if not slot.temporary
+        and (keeps_member_slots or slot.name in permanent_slots)
+        and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
     }
-    if view.server.problem and view.last_read is not None:  # a server that gives no session still has its slots
-        found = {name: at for name, at in view.last_read.status.slots.items() if name in kept} | found
+    if view.server.problem and view.last_read is not None:  # a server that cannot be queried still has its slots
+        by_name = {name: at for name, at in view.last_read.status.slots.items() if name in permanent_slots} | by_name
     if view.server.lsn:
-        found[slot_name(view.me)] = int(view.server.lsn)
-    return found
+        by_name[slot_name(view.me)] = int(view.server.lsn)
+    return by_name
