@@ -14,7 +14,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import View
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives import net, quoting
@@ -72,7 +72,9 @@ def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, fa
     last = events.refusal(event_history, member)
     if not event_history.known or failure == (last.failed if last else ""):
         return
-    kept = (event for event in event_history.events if not failure or (event.what, event.member) != ("agent", member))
+    kept = (
+        event for event in event_history.events if not failure or (event.what, event.member) != (EventKind.AGENT, member)
+    )
     at = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
-    written = events.trimmed([*kept, Event(at, "agent", member, failed=failure)])
+    written = events.trimmed([*kept, Event(at, EventKind.AGENT, member, failed=failure)])
     store.write_event_history(event_history._replace(events=written), expect=cluster.revision("events"), budget=_WITHIN)

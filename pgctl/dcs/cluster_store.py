@@ -13,7 +13,7 @@ from pgctl.dcs import keys, namespace
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, EventHistory
+from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.features import backups
 from pgctl.model.features.backups import BackupState
 from pgctl.model.features.upgrade import UpgradePlan
@@ -269,7 +269,7 @@ class ClusterStore:
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
         if isinstance(outcome, Applied) and marks.keys() != cluster.drains.keys():
-            event = Event(at, "undrain" if drain is None else "drain", target=name, by=by or self._author())
+            event = Event(at, EventKind.UNDRAIN if drain is None else EventKind.DRAIN, target=name, by=by or self._author())
             with suppress(PgctlError):  # the change stands
                 self._record(lambda event_history: events.added(event_history, event), deadline)
         return outcome

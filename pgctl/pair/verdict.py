@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Role
 from pgctl.model.reports.partner import Link, Report
 from pgctl.model.settings.pair_setting import Pair, Step
@@ -233,7 +234,9 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
     losses = [
         (event.lost.commits or 0, event.lost.size, str(event.lost), event.member)
         for event in cluster.event_history.events
-        if event.what == "reinitialize" and event.lost is not None and (json_values.timestamp(event.at)[0] or since) > since
+        if event.what == EventKind.REINITIALIZE
+        and event.lost is not None
+        and (json_values.timestamp(event.at)[0] or since) > since
     ]
     if not losses:
         return None

@@ -18,7 +18,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.event_history import event_text
-from pgctl.model.event_history.events import STOPS, Event
+from pgctl.model.event_history.events import STOPS, Event, EventKind
 from pgctl.model.members.member import State
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
@@ -364,7 +364,7 @@ def _events(reading: Reading) -> tuple[Event, ...]:
 
 def _last_failover(reading: Reading) -> Event | None:
     """Returns the last failover that succeeded. The promotion that ends a point-in-time recovery does not count."""
-    failovers = (event for event in _events(reading) if event.what == "failover")
+    failovers = (event for event in _events(reading) if event.what == EventKind.FAILOVER)
     succeeded = (event for event in failovers if not event.failed and not event.restored_to)
     return max(succeeded, key=lambda event: event.at, default=None)
 

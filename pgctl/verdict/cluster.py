@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover import election
 from pgctl.model.failover.election import Reason
 from pgctl.model.members.member import Member, Role, State, slot_name
@@ -294,7 +295,7 @@ def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.settings.pause:
-        last = next((event for event in reversed(cluster.event_history.events) if event.what == "pause"), None)
+        last = next((event for event in reversed(cluster.event_history.events) if event.what == EventKind.PAUSE), None)
         since = (
             f"since {last.at}{f', by {last.by}' if last.by else ''}" if last else "the event history does not say since when"
         )

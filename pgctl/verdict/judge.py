@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pgctl import features
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.failover import fast_failover
 from pgctl.model.members import states
 from pgctl.model.members.member import Role, State
@@ -342,12 +342,12 @@ def last_change(cluster: Cluster) -> Event | None:
     change: Event | None = None
     for event in sorted(cluster.event_history.events, key=lambda event: event.at):
         same_leader = change is not None and _new_leader(event) == _new_leader(change)
-        only_reclaimed = event.what == "lead" and same_leader
+        only_reclaimed = event.what == EventKind.LEAD and same_leader
         if event.what in events.LEADER_CHANGES and not event.failed and not only_reclaimed:
             change = event
     if change is None and cluster.history.lines:
         line = cluster.history.lines[-1]
-        return Event(line.timestamp, "promotion", target=line.leader, timeline=line.timeline + 1)
+        return Event(line.timestamp, EventKind.PROMOTION, target=line.leader, timeline=line.timeline + 1)
     return change
 
 

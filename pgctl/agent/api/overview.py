@@ -15,7 +15,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.documents import report_document
 from pgctl.model.event_history import event_text
-from pgctl.model.event_history.events import Reported
+from pgctl.model.event_history.events import EventKind, Reported
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice, expectations, pictures, restarts
 from pgctl.model.overview.pictures import MemberPicture, Picture
@@ -215,8 +215,8 @@ def _silence(known: Reading, heard: Heard, name: str, now: Instant) -> Document:
         return {"silent_s": round(seconds)}
     cluster = known.picture.cluster
     of_member = (event for event in reversed(cluster.event_history.events) if event.member == name)
-    last = next((event for event in of_member if event.what in ("joined", "gone")), None)
-    is_gone = last is not None and last.what == "gone" and cluster.member(name) is None
+    last = next((event for event in of_member if event.what in (EventKind.JOINED, EventKind.GONE)), None)
+    is_gone = last is not None and last.what == EventKind.GONE and cluster.member(name) is None
     if last is not None and is_gone and (gone_at := json_values.timestamp(last.at)[0]):
         seconds = max(seconds, (known.now - gone_at).total_seconds())
     return {"silent_s": round(seconds), "silent_at_least": True}

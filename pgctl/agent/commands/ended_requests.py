@@ -5,7 +5,7 @@ from typing import Literal
 
 from pgctl.ha.reporting.own_events import MAX_MESSAGE_LENGTH
 from pgctl.ha.types.view import MemberRequest
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import ScheduledRestart
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.clock import Clock
@@ -21,7 +21,7 @@ class EndedRequests:
 
     def add(
         self,
-        what: Literal["cancelled", "replaced", "dropped"],
+        what: Literal[EventKind.CANCELLED, EventKind.REPLACED, EventKind.DROPPED],
         request: FailoverRequest | ScheduledRestart | MemberRequest,
         *,
         ended_by: str = "",
@@ -30,11 +30,11 @@ class EndedRequests:
         at = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="milliseconds")
         event = Event(at, what, self._member, by=request.by, ended_by=ended_by, why=why[:MAX_MESSAGE_LENGTH])
         if isinstance(request, FailoverRequest):
-            kind = "switchover" if request.switchover else "failover"
+            kind = EventKind.SWITCHOVER if request.switchover else EventKind.FAILOVER
             due = request.scheduled_at.isoformat() if request.scheduled_at else ""
             event = event._replace(request=kind, target=request.candidate or "", scheduled_at=due)
         elif isinstance(request, ScheduledRestart):
-            event = event._replace(request="restart", scheduled_at=request.schedule)
+            event = event._replace(request=EventKind.RESTART, scheduled_at=request.schedule)
         else:
             event = event._replace(request=request.fulfilled_by[0].event)
         self.events += (event,)

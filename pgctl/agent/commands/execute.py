@@ -24,6 +24,7 @@ from pgctl.ha.irreversible import Withheld
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover import request_conflicts, sites
 from pgctl.model.members.member import RejectedParameter, ScheduledRestart
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -223,14 +224,14 @@ class CommandExecutor:
         written = self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
         earlier = request_conflicts.outstanding(cluster, datetime.fromtimestamp(self.clock.wall(), UTC))
         if isinstance(written, Applied) and earlier is not None:
-            self.ended.add("replaced", earlier, ended_by=request.by)
+            self.ended.add(EventKind.REPLACED, earlier, ended_by=request.by)
         return written
 
     def cancel_request(self, cluster: Cluster, command: Command[Any]) -> Applied | Rejected:
         """Deletes the stored switchover or failover, and records who has done that."""
         written = self.store.write_failover_request(None, expect=cluster.revision("failover"), budget=self.budget())
         if isinstance(written, Applied) and cluster.failover_request is not None:
-            self.ended.add("cancelled", cluster.failover_request, ended_by=command.requested_by)
+            self.ended.add(EventKind.CANCELLED, cluster.failover_request, ended_by=command.requested_by)
             self._close_reason = ApiAnswer.WITHDRAWN
         return written
 
@@ -351,12 +352,12 @@ class CommandExecutor:
             self.current_request = None
         if self._withdrawn_id != request.id:
             self._withdrawn_id = request.id
-            self.ended.add("cancelled", request, ended_by=by)
+            self.ended.add(EventKind.CANCELLED, request, ended_by=by)
         return True
 
     def _give_request(self, request: MemberRequest, until: Instant) -> None:
         if self.current_request is not None:
-            self.ended.add("replaced", self.current_request, ended_by=request.by)
+            self.ended.add(EventKind.REPLACED, self.current_request, ended_by=request.by)
         self.next_id += 1
         self.current_request = request
         self._request_until = until
@@ -419,7 +420,9 @@ class CommandExecutor:
             if begun:
                 self._begun = self.current_request
             elif self.current_request is not None:
-                self.ended.add("dropped", self.current_request, why=self._refusal or "the member was in no state for it")
+                self.ended.add(
+                    EventKind.DROPPED, self.current_request, why=self._refusal or "the member was in no state for it"
+                )
             self.current_request = None
         self._take_turns(view, job)
 

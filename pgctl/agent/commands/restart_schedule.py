@@ -6,6 +6,7 @@ from pgctl.agent.commands import restart_turns, scheduled_restart
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.scheduled_restart import Dropped, Turn
 from pgctl.ha.types.view import View
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import ScheduledRestart, Stage
 from pgctl.model.overview import restarts
 from pgctl.primitives.units import Wall
@@ -37,7 +38,7 @@ class RestartSchedule:
 
     def cancel(self, by: str) -> None:
         if self.restart is not None and self.restart.stage is not Stage.FAILED:
-            self._ended.add("cancelled", self.restart, ended_by=by)
+            self._ended.add(EventKind.CANCELLED, self.restart, ended_by=by)
         self.restart = None
 
     def wake_in(self, wall: Wall) -> float | None:
@@ -59,7 +60,7 @@ class RestartSchedule:
         self.put(own.scheduled_restart)
         log.info("took over a scheduled restart from the previous agent: %s", own.scheduled_restart.schedule)
         if self.is_restarting:
-            self._ended.add("dropped", own.scheduled_restart, why="its agent ended before the result was known")
+            self._ended.add(EventKind.DROPPED, own.scheduled_restart, why="its agent ended before the result was known")
             self.end_turn(succeeded=False)
 
     def due_alone(self, view: View, wall: Wall) -> ScheduledRestart | None:
@@ -111,5 +112,5 @@ class RestartSchedule:
 
     def _drop(self, restart: ScheduledRestart, dropped: Dropped) -> None:
         log.warning("the scheduled restart is dropped: %s", dropped.why)
-        self._ended.add("dropped", restart, why=dropped.why)
+        self._ended.add(EventKind.DROPPED, restart, why=dropped.why)
         self.restart = None

@@ -13,6 +13,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReinitRequest, RestartRequest, View
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover import request_conflicts
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -64,7 +65,7 @@ def _of_switch_to_partner(executor: CommandExecutor, command: Command[None], req
         return Reply(409, f"only {request.leader} can withdraw it, while it prepares the stop of its server")
     if not executor.jobs.withdraw():
         return Reply(409, request_conflicts.too_late(executor.name))
-    executor.ended.add("cancelled", request, ended_by=command.requested_by)
+    executor.ended.add(EventKind.CANCELLED, request, ended_by=command.requested_by)
 
     def withdrawn(view: View) -> Reply | None:
         pair = view.settings.pair

@@ -15,6 +15,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member
 from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.reports.peer_status import PeerStatus
@@ -181,7 +182,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     ]
     lost = f" That is about {show_bytes(plan.lost)} of WAL." if plan is not None and not plan.abandoned else ""
     loss = f"Everything that was written after {at} will be lost, up to the moment when {leader} stops.{lost}"
-    return Forecast("recovery", tuple(steps), measured(cluster.event_history, "switchover"), loss)
+    return Forecast("recovery", tuple(steps), measured(cluster.event_history, EventKind.SWITCHOVER), loss)
 
 
 def _local(seconds: float) -> str:

@@ -6,11 +6,12 @@ from datetime import datetime
 from pgctl.backup.rules.served import Serving
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import MemberRequest
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.wal.timelines import TimelineHistory
 
 
-class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
+class Recover(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
     """Recovers the data from the archive to the recovery target `to`, and starts it as a standby that stays there.
 
     `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
@@ -34,7 +35,7 @@ class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
         return self.to.isoformat()
 
 
-class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover", backs_off=False):
+class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event=EventKind.RECOVER, backs_off=False):
     """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
 
 

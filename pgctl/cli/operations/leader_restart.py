@@ -13,7 +13,7 @@ from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sour
 from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.operations.switchover_course import SwitchoverResult
-from pgctl.model.event_history.events import WriteDowntime
+from pgctl.model.event_history.events import EventKind, WriteDowntime
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
@@ -107,7 +107,11 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
 def _write_downtime(before: Cluster, now: Cluster) -> WriteDowntime:
     """Returns the bounds of the switchover's write downtime, as far as the event history has them."""
     known = {(event.at, event.member) for event in before.event_history.events}
-    news = [each for each in now.event_history.events if each.what == "switchover" and (each.at, each.member) not in known]
+    news = [
+        each
+        for each in now.event_history.events
+        if each.what == EventKind.SWITCHOVER and (each.at, each.member) not in known
+    ]
     return (news[-1].refused if news else None) or WriteDowntime(0, None)
 
 

@@ -14,7 +14,7 @@ from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
 from pgctl.cli.operations import jobs, member_operations, outcome, runner
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members import states
 from pgctl.model.members.member import Member, State
@@ -328,7 +328,7 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
 
 def _restart_events(cluster: Cluster, name: str) -> set[Event]:
     member = cluster.member(name)
-    return {event for event in (member.recent_events if member else ()) if event.what == "restart"}
+    return {event for event in (member.recent_events if member else ()) if event.what == EventKind.RESTART}
 
 
 def _in_words(result: MemberResult) -> MemberResult:

@@ -7,7 +7,7 @@ from pgctl.cli.operations import member_operations, monitor
 from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
-from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
 from pgctl.model.failover import holdups
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.peer_status import PeerStatus
@@ -174,9 +174,9 @@ def _failure(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
 def _recorded_end(before: Cluster, now: Cluster) -> str | None:
     """Returns why the request has ended, if a new event says that."""
     for event in (each for each in phases.known_events(now) if each not in phases.known_events(before)):
-        if event.what == "unfulfilled":
+        if event.what == EventKind.UNFULFILLED:
             return event.why
-        if event.what == "cancelled" and event.request in LEADER_CHANGES:
+        if event.what == EventKind.CANCELLED and event.request in LEADER_CHANGES:
             return str(ApiAnswer.WITHDRAWN)
     return None
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model.event_history import event_text, events, leader_change
-from pgctl.model.event_history.events import Event, EventHistory
+from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.event_history.leader_change import time_of
 from pgctl.model.wal.history import History
 from pgctl.primitives.units import show_moment
@@ -56,7 +56,8 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     changes: list[Event] = []
     for event in sorted(event_history.events, key=time_of):
         if event.standby_cluster and event.source not in ("", event.target):
-            changes.append(event._replace(what=event.request or ("lead" if event.noticed else "failover")))
+            kind = event.request or (EventKind.LEAD if event.noticed else EventKind.FAILOVER)
+            changes.append(event._replace(what=EventKind(kind)))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
             changes.append(event)
     told = {event.timeline for event in changes if not event.standby_cluster}
@@ -65,7 +66,7 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
         # A recovery opens a timeline of its own, which has no leader and ends with the promotion.
         is_of_recovery = not line.leader and place < len(changes) and bool(changes[place].restored_to)
         if timeline not in told and not is_of_recovery:
-            changes.insert(place, Event(line.timestamp, "promotion", target=line.leader, timeline=timeline))
+            changes.insert(place, Event(line.timestamp, EventKind.PROMOTION, target=line.leader, timeline=timeline))
     return changes
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import events as events_view
 from pgctl.model.event_history import event_text
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.event_history.leader_change import time_of
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_moment
@@ -51,7 +51,7 @@ def _with_times(changes: Sequence[Event]) -> Iterator[tuple[datetime, Event]]:
 
 
 def _is_from_history(event: Event) -> bool:
-    return event.what == "promotion" and not event.member
+    return event.what == EventKind.PROMOTION and not event.member
 
 
 def _describe_promotion(event: Event) -> str:

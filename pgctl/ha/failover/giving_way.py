@@ -6,7 +6,7 @@ from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
-from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
 from pgctl.model.failover import crash_series, promotion_losses, sync_eligibility
 from pgctl.model.members.member import BackendCrashes
 from pgctl.model.reports.peer_status import PeerStatus
@@ -97,9 +97,11 @@ def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
 
 def _former_primary_is_back(view: ReadView) -> bool:
     """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
-    changes = (event for event in reversed(view.cluster.event_history.events) if event.what in LEADER_CHANGES - {"lead"})
+    changes = (
+        event for event in reversed(view.cluster.event_history.events) if event.what in LEADER_CHANGES - {EventKind.LEAD}
+    )
     last = next((event for event in changes if not event.failed), None)
-    if last is None or last.what != "failover" or last.source in view.recall(LastPrimary).followers:
+    if last is None or last.what != EventKind.FAILOVER or last.source in view.recall(LastPrimary).followers:
         return True
     return all(member.name != last.source for member in membership.with_silent(view.cluster))
 

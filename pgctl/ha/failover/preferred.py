@@ -10,6 +10,7 @@ from typing import NamedTuple
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover import election, sync_candidate
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.members.member import Member
@@ -94,8 +95,15 @@ def why_not_now(view: ReadView) -> str | None:
 def _chosen(view: ReadView) -> bool:
     """Whether an operator has requested the last switchover to this member. That request wins."""
     events = view.cluster.event_history.events
-    last = next((event for event in reversed(events) if event.what in ("switchover", "failover", "promotion")), None)
-    if last is None or last.what != "switchover" or last.by == REQUESTED_BY:
+    last = next(
+        (
+            event
+            for event in reversed(events)
+            if event.what in (EventKind.SWITCHOVER, EventKind.FAILOVER, EventKind.PROMOTION)
+        ),
+        None,
+    )
+    if last is None or last.what != EventKind.SWITCHOVER or last.by == REQUESTED_BY:
         return False
     return last.target == view.me and last.rule == _ON_REQUEST
 
@@ -103,6 +111,8 @@ def _chosen(view: ReadView) -> bool:
 def _tries(view: ReadView) -> int:
     """How many switchovers the tag has requested within a day, fulfilled or not."""
     events = view.cluster.event_history.events
-    mine = [event for event in events if event.by == REQUESTED_BY and event.what in ("switchover", "unfulfilled")]
+    mine = [
+        event for event in events if event.by == REQUESTED_BY and event.what in (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
+    ]
     times = (json_values.timestamp(event.at)[0] for event in mine)
     return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)

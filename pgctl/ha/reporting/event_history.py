@@ -18,14 +18,23 @@ from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import LEADER_CHANGES, STOPS, Event, EventHistory, LostWal, Reported, WriteDowntime
+from pgctl.model.event_history.events import (
+    LEADER_CHANGES,
+    STOPS,
+    Event,
+    EventHistory,
+    EventKind,
+    LostWal,
+    Reported,
+    WriteDowntime,
+)
 from pgctl.model.event_history.leader_change import DRIFT
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
 
-_REPLACE_DATA = frozenset({"rewind", "reinitialize", "recover", "clone"})
+_REPLACE_DATA = frozenset({EventKind.REWIND, EventKind.REINITIALIZE, EventKind.RECOVER, EventKind.CLONE})
 _MAX_STOP_AGE = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
@@ -58,7 +67,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> EventHistory:
     before = cluster.event_history
     news = _leadership_events(view, cluster)
     # If the event history begins later than the cluster, it is unknown since when the rest has been so.
-    if not any(event.what == "recorded" for event in news):
+    if not any(event.what == EventKind.RECORDED for event in news):
         news += [
             *_pause_events(view, cluster),
             *_settings_events(view, cluster, settings),
@@ -98,7 +107,7 @@ def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> li
     """
     there = (event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline)
     mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in recorded]
-    return sorted((event for event in mine if not event.failed), key=lambda event: event.what != "bootstrap")
+    return sorted((event for event in mine if not event.failed), key=lambda event: event.what != EventKind.BOOTSTRAP)
 
 
 def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
@@ -113,10 +122,18 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     seen, timeline = cluster.event_history.reported, view.server.timeline or 0
     promotions = _own_promotions(view, _recorded_keys(cluster))
     if not cluster.event_history.known:
-        if promotions and promotions[0].what == "bootstrap":
+        if promotions and promotions[0].what == EventKind.BOOTSTRAP:
             return [promotions[0]]
         return [
-            Event(own_events.stamp(view), "recorded", view.me, "", view.me, timeline, why="the event history begins here")
+            Event(
+                own_events.stamp(view),
+                EventKind.RECORDED,
+                view.me,
+                "",
+                view.me,
+                timeline,
+                why="the event history begins here",
+            )
         ]
     # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
     old = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
@@ -124,7 +141,13 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     last = timeline if view.settings.pause and not promotions else timeline - 1
     missed = [
         Event(
-            line.timestamp, "lead", line.leader, "", line.leader, line.timeline + 1, why="according to the timeline history"
+            line.timestamp,
+            EventKind.LEAD,
+            line.leader,
+            "",
+            line.leader,
+            line.timeline + 1,
+            why="according to the timeline history",
         )
         for line in cluster.history.lines
         if line.timestamp and line.leader and seen.timeline < line.timeline + 1 <= last and line.timeline + 1 not in old
@@ -136,18 +159,24 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
     if standby_leader and seen.leader == view.me:
         followed = "as the remote primary has moved to it"
-        return [*missed, Event(own_events.stamp(view), "timeline", view.me, timeline=timeline, why=followed)]
+        return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=followed)]
     if seen.leader == view.me and cluster.upgrade.new == view.server.system_identifier:
         counted = f"as PostgreSQL {cluster.upgrade.to} continues from there"
-        return [*missed, Event(own_events.stamp(view), "timeline", view.me, timeline=timeline, why=counted)]
-    what = "lead" if seen.timeline == timeline or standby_leader else "promotion" if seen.leader == view.me else "failover"
+        return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=counted)]
+    what = (
+        EventKind.LEAD
+        if seen.timeline == timeline or standby_leader
+        else EventKind.PROMOTION
+        if seen.leader == view.me
+        else EventKind.FAILOVER
+    )
     event = Event(own_events.stamp(view, downtime.seen_at(view)), what, view.me, seen.leader, view.me, timeline)
     return [*missed, event._replace(noticed=True, standby_cluster=standby_leader)]
 
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:
     """After a live upgrade writes begin in this cycle, and not when the member acquired the leader lock."""
-    if event.what != "upgrade" or event.refused is None or event.refused.max_s is not None:
+    if event.what != EventKind.UPGRADE or event.refused is None or event.refused.max_s is not None:
         return event
     now = own_events.stamp(view)
     longer = max(0.0, _seconds_between(event.at, now) or 0.0)
@@ -169,7 +198,7 @@ def _author(view: View, cluster: Cluster) -> str:
 def _pause_events(view: View, cluster: Cluster) -> list[Event]:
     if view.settings.pause == cluster.event_history.reported.pause:
         return []
-    what = "pause" if view.settings.pause else "resume"
+    what = EventKind.PAUSE if view.settings.pause else EventKind.RESUME
     return [Event(own_events.stamp(view), what)]
 
 
@@ -179,13 +208,13 @@ def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]
         return []
     last = _recorded_settings(view, cluster)
     names = "" if last is None else settings_events.changed_names(last, cluster.config or {})
-    return [Event(own_events.stamp(view), "settings", by=_author(view, cluster), why=names)]
+    return [Event(own_events.stamp(view), EventKind.SETTINGS, by=_author(view, cluster), why=names)]
 
 
 def _membership_events(view: View, cluster: Cluster) -> list[Event]:
     now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.event_history.reported.members.keys()
-    came = [Event(own_events.stamp(view), "joined", name) for name in sorted(now - seen)]
-    return came + [Event(own_events.stamp(view), "gone", name) for name in sorted(seen - now)]
+    came = [Event(own_events.stamp(view), EventKind.JOINED, name) for name in sorted(now - seen)]
+    return came + [Event(own_events.stamp(view), EventKind.GONE, name) for name in sorted(seen - now)]
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
@@ -224,7 +253,7 @@ def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
 
     Only the data that it had as the primary count. They are gone once it has replaced them, or has reached the new timeline.
     """
-    may_have_lost = event.what == "failover" or event.lost is not None
+    may_have_lost = event.what == EventKind.FAILOVER or event.lost is not None
     if not may_have_lost or (event.lost is not None and event.lost.commits is not None):
         return event.lost
     for each in later:
@@ -257,8 +286,8 @@ def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> WriteDownt
     most = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
     if not refused.min_s - DRIFT <= since_stop.min_s <= most + DRIFT:
         return refused
-    handed_over = stop.what == "demotion" and not stop.noticed and (event.what == "switchover" or stop.by)
-    if event.what == "upgrade" or handed_over:
+    handed_over = stop.what == EventKind.DEMOTION and not stop.noticed and (event.what == EventKind.SWITCHOVER or stop.by)
+    if event.what == EventKind.UPGRADE or handed_over:
         return since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host

@@ -26,6 +26,7 @@ from pgctl.model.event_history.events import (
     MAX_RECENT_EVENTS,
     STOPS,
     Event,
+    EventKind,
     WriteDowntime,
 )
 from pgctl.model.failover import holdups
@@ -116,7 +117,7 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
             return events
     if last_stop is None or last_stop.cut_off is None:
         return events
-    what = "demotion" if events.runs_as is Phase.PRIMARY else "stop"
+    what = EventKind.DEMOTION if events.runs_as is Phase.PRIMARY else EventKind.STOP
     return _add(
         events, Event(stamp(view, last_stop.cut_off), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT)
     )
@@ -135,7 +136,9 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     was_primary = events.runs_as is Phase.PRIMARY
     lease_ran_out = was_primary and not view.settings.pause and view.lease.left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
-        event = Event(stamp(view, seen_at), "demotion" if was_primary else "stop", view.me, timeline=server.timeline)
+        event = Event(
+            stamp(view, seen_at), EventKind.DEMOTION if was_primary else EventKind.STOP, view.me, timeline=server.timeline
+        )
         events = _add(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
     return events._replace(runs_as=None)
 
@@ -154,24 +157,26 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
     if closed is not None and was_read(view) and (reason := _why_unfulfilled(view, closed)):
         asked = closed.request
-        unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
+        unfulfilled = Event(
+            stamp(view), EventKind.UNFULFILLED, view.me, target=asked.candidate or "", rule=rule, by=asked.by
+        )
         events = _add(events, unfulfilled._replace(why=reason))
     if any(isinstance(effect, KillServer) for effect in effects):
-        what = "demotion" if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else "stop"
+        what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
         killed = Event(stamp(view, downtime.seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why)
         return _add(events._replace(runs_as=None), killed)
-    if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
+    if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
         return events  # which is over when the new version serves
     if job is not None:
         event = _event_at_job_start(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
-        taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
+        taken = Event(stamp(view), EventKind.LEAD, view.me, former, view.me, view.server.timeline, rule, why=why)
         if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
             taken = _with_request(view, taken._replace(standby_cluster=True))
         taken = _as_upgrade_event(view, taken)
-        return _add(events, taken)._replace(acquiring=taken.what == "lead")
+        return _add(events, taken)._replace(acquiring=taken.what == EventKind.LEAD)
     return events
 
 
@@ -197,7 +202,7 @@ def _as_upgrade_event(view: ReadView, taken: Event) -> Event:
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
     former = taken.source or plan.leader  # an agent that started after the handover has seen no leader
-    return taken._replace(what="upgrade", source=former, by=plan.by, why=why, refused=refused)
+    return taken._replace(what=EventKind.UPGRADE, source=former, by=plan.by, why=why, refused=refused)
 
 
 def _with_request(view: View, event: Event) -> Event:
@@ -211,7 +216,7 @@ def _with_request(view: View, event: Event) -> Event:
         return event
     if not request.switchover and request.candidate not in (None, view.me):
         return event
-    kind = "switchover" if request.switchover else "failover"
+    kind = EventKind.SWITCHOVER if request.switchover else EventKind.FAILOVER
     return event._replace(request=kind, by=request.by, restored_to=request.restored_to)
 
 
@@ -222,7 +227,7 @@ def _event_at_job_start(view: View, job: Job) -> Event:
         if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
         else None
     )
-    event = Event("", job.event, view.me, by=asked.by if asked else job.by)
+    event = Event("", EventKind(job.event), view.me, by=asked.by if asked else job.by)
     request = view.cluster.failover_request if was_read(view) else None
     due = was_read(view) and failover_requests.due(view)
     match job:
@@ -231,16 +236,16 @@ def _event_at_job_start(view: View, job: Job) -> Event:
             if former == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
                 former = seen.leader or former
             event = _with_request(view, event._replace(source=former, target=view.me, by=""))
-            moved = event.request or ("failover" if former not in ("", view.me) else "promotion")
-            if moved == "failover" and seen.leader == former:
+            moved = event.request or (EventKind.FAILOVER if former not in ("", view.me) else EventKind.PROMOTION)
+            if moved == EventKind.FAILOVER and seen.leader == former:
                 # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
                 synchronous = seen.synchronous and not irreversible.lacks_replaced_wal(view)
                 event = event._replace(cause=seen.cause, synchronous=synchronous)
-            return event._replace(what=moved)
+            return event._replace(what=EventKind(moved))
         case Stop():
             fell = view.server.phase is Phase.PRIMARY
             by = request.by if request and due and job.handover else ""
-            return event._replace(what="demotion" if fell else "stop", by=by)
+            return event._replace(what=EventKind.DEMOTION if fell else EventKind.STOP, by=by)
         case StartPrimary():
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
@@ -254,9 +259,9 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     open_event = events.open_event
     if open_event is None:
         return events
-    if ended.job.event == "upgrade" and ended.ok:
+    if ended.job.event == EventKind.UPGRADE and ended.ok:
         return events
-    if ended.withdrawn or (ended.job.event == "demotion" and ended.cut_off is None):
+    if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.cut_off is None):
         return events._replace(open_event=None)  # clients noticed nothing
     stopped = ended.job.event in STOPS
     # A shutdown that has begun goes on, even if the agent does not wait for its end.
@@ -284,9 +289,9 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
 
 def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, job_took: float) -> bool:
     """Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner."""
-    if event.what == "promotion" and event.source == view.me and view.settings.pair is None:
+    if event.what == EventKind.PROMOTION and event.source == view.me and view.settings.pair is None:
         return refused.min_s <= round(job_took, 3)  # no outage was seen before the promotion
-    return event.what == "failover" and view.settings.pause
+    return event.what == EventKind.FAILOVER and view.settings.pause
 
 
 def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
@@ -317,7 +322,7 @@ def _add(events: OwnEvents, event: Event) -> OwnEvents:
     """The events with `event` as the newest. A repeated failure changes nothing, unless it ends another request."""
     last = events.recent_events[-1] if events.recent_events else None
     again = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
-    ends_request = bool(event.by) and event.what in ("restart", "unfulfilled")
-    if again and not ends_request and (event.failed or event.what == "unfulfilled"):
+    ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.UNFULFILLED)
+    if again and not ends_request and (event.failed or event.what == EventKind.UNFULFILLED):
         return events
     return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover.holdups import CHECKPOINT_WITHIN, LONGEST_REPLAY
 from pgctl.model.members.member import State
 from pgctl.model.server.permissions import Permission
@@ -84,20 +85,20 @@ class Job:
         return None
 
 
-class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event="bootstrap", state=State.INITIALIZING):
+class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event=EventKind.BOOTSTRAP, state=State.INITIALIZING):
     """A new cluster from nothing: initdb or the configured method, roles, the operator's script; ends as a primary."""
 
     conf: ServerConfig = ServerConfig(standby=False)
 
 
-class Clone(Job, name="clone", owns=Owns.DATA, event="clone", state=State.CREATING_REPLICA):
+class Clone(Job, name="clone", owns=Owns.DATA, event=EventKind.CLONE, state=State.CREATING_REPLICA):
     """Fills an empty data directory from `source`, then starts as a standby with `conf`."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
 
 
-class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", state=State.CREATING_REPLICA):
+class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIALIZE, state=State.CREATING_REPLICA):
     """Stops the server, and replaces its data by a clone of `source`, because `why`."""
 
     source: Upstream | None = None
@@ -129,35 +130,35 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
         return not self.must_set_aside and not self.keep_data
 
 
-class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STOPPED):
+class Rewind(Job, name="rewind", owns=Owns.DATA, event=EventKind.REWIND, state=State.STOPPED):
     """Stops the server if it runs, brings its data back to the fork point with `source`, starts it as a standby."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
 
 
-class RecoverBackup(Job, name="recover", owns=Owns.DATA, event="recover"):
+class RecoverBackup(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
     """Does the recovery that an operator configured for the backup here, on to `timeline`; then starts it as a primary."""
 
     timeline: int = 0
     conf: ServerConfig = ServerConfig(standby=False)
 
 
-class StartStandby(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):
+class StartStandby(Job, name="start", owns=Owns.SERVER, event=EventKind.START, state=State.STARTING):
     """`archive_first`: the last WAL segment, of a primary that was stopped to follow another cluster."""
 
     conf: ServerConfig = ServerConfig()
     archive_first: bool = False
 
 
-class StartPrimary(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):
+class StartPrimary(Job, name="start", owns=Owns.SERVER, event=EventKind.START, state=State.STARTING):
     """Starts a server that holds the lease, in place, within `timeout` seconds."""
 
     conf: ServerConfig = ServerConfig(standby=False)
     timeout: float = 300
 
 
-class Restart(Job, name="restart", owns=Owns.SERVER, event="restart", state=State.RESTARTING):
+class Restart(Job, name="restart", owns=Owns.SERVER, event=EventKind.RESTART, state=State.RESTARTING):
     """Checkpoint, fast stop, start with `conf`. A primary keeps its lease meanwhile."""
 
     conf: ServerConfig = ServerConfig()
@@ -183,7 +184,7 @@ class CopySlots(Job, name="copy slots", owns=Owns.SERVER, state=State.RESTARTING
     timeout: float = 300
 
 
-class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPING):
+class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State.STOPPING):
     """Stops the server. `handover` marks the first half of a switchover.
 
     `timeout` counts from when nothing is written any more: a checkpoint before that has its own time.
@@ -223,7 +224,7 @@ class ReplayRepositories(Job, name="replay", owns=Owns.SERVER, backs_off=False):
     conf: ServerConfig = ServerConfig()
 
 
-class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):
+class Promote(Job, name="promote", owns=Owns.SERVER, event=EventKind.PROMOTION):
     """Promotes to the timeline that was claimed for it; 0: the next one that the server knows to be free."""
 
     timeline: int = 0

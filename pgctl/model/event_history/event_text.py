@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.event_history import events, leader_change
-from pgctl.model.event_history.events import STOPS, Event, EventHistory, WriteDowntime
+from pgctl.model.event_history.events import STOPS, Event, EventHistory, EventKind, WriteDowntime
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
@@ -42,14 +42,14 @@ _FOUND_FENCED = "{member} noticed that its server was down. Its lease had run ou
 _FOUND_PROMOTED = "{target} noticed that it had become the primary{timeline}. It is not known when and why."
 _TAKEN_BACK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
 
-WORDINGS: Mapping[str, Wording] = {
-    "bootstrap": Wording(("{member} created the cluster.",), "{member} could not create the cluster"),
-    "recorded": Wording(("The event history begins here. The leader is {target}{timeline}.",)),
-    "switchover": Wording(
+WORDINGS: Mapping[EventKind, Wording] = {
+    EventKind.BOOTSTRAP: Wording(("{member} created the cluster.",), "{member} could not create the cluster"),
+    EventKind.RECORDED: Wording(("The event history begins here. The leader is {target}{timeline}.",)),
+    EventKind.SWITCHOVER: Wording(
         ("The primary moved from {source} to {target}{timeline}.", "The primary moved to {target}{timeline}."),
         "{target} could not be promoted in a switchover",
     ),
-    "failover": Wording(
+    EventKind.FAILOVER: Wording(
         (
             "{target} was promoted{timeline} with the data of {restored_to}, which completed a point-in-time recovery.",
             "{cause}, so {target} was promoted to primary{timeline}.",
@@ -59,21 +59,21 @@ WORDINGS: Mapping[str, Wording] = {
         "{target} could not be promoted in a failover",
         noticed=_FOUND_PROMOTED,
     ),
-    "promotion": Wording(
+    EventKind.PROMOTION: Wording(
         ("{target} was promoted to primary{timeline}.",),
         "{target} could not be promoted",
         {"race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."},
         _FOUND_PROMOTED,
     ),
-    "lead": Wording(
+    EventKind.LEAD: Wording(
         ("{target} became the leader in place of {source}{timeline}.", "{target} became the leader{timeline}."),
         by_rule={
             _TAKEN_BACK: "{target} stayed the leader, and took its leader lock again with a new lease.",
             "backup.10": "{target} became the leader, in order to recover the backup that was restored there.",
         },
     ),
-    "demotion": _stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
-    "unfulfilled": Wording(
+    EventKind.DEMOTION: _stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
+    EventKind.UNFULFILLED: Wording(
         (
             "The request to make {target} the leader was not carried out, because {why}.",
             "The request for another leader was not carried out, because {why}.",
@@ -81,11 +81,15 @@ WORDINGS: Mapping[str, Wording] = {
         ),
         by_rule={"lame.90 paused.15": "The switchover was cancelled so that no data would be lost. Reason: {why}."},
     ),
-    "cancelled": Wording(("{request} was cancelled by {ended_by}.", "{request} was cancelled.")),
-    "replaced": Wording(("{request} was replaced by a request from {ended_by}.", "{request} was replaced by a later one.")),
-    "dropped": Wording(("{request} was dropped, because {why}.", "{request} was dropped.")),
-    "timeline": Wording(("{member} changed to a new timeline{number}, {why}.", "{member} changed to a new timeline.")),
-    "start": Wording(
+    EventKind.CANCELLED: Wording(("{request} was cancelled by {ended_by}.", "{request} was cancelled.")),
+    EventKind.REPLACED: Wording(
+        ("{request} was replaced by a request from {ended_by}.", "{request} was replaced by a later one.")
+    ),
+    EventKind.DROPPED: Wording(("{request} was dropped, because {why}.", "{request} was dropped.")),
+    EventKind.TIMELINE: Wording(
+        ("{member} changed to a new timeline{number}, {why}.", "{member} changed to a new timeline.")
+    ),
+    EventKind.START: Wording(
         ("The server on {member} was started.",),
         "The server on {member} could not be started",
         {
@@ -98,8 +102,8 @@ WORDINGS: Mapping[str, Wording] = {
             "restored.70": "The server on {member} was started read-only, with the data of its recovery target.",
         },
     ),
-    "stop": _stop("The server"),
-    "restart": Wording(
+    EventKind.STOP: _stop("The server"),
+    EventKind.RESTART: Wording(
         ("The server on {member} was {restarted}.",),
         "The server on {member} could not be restarted",
         {
@@ -107,12 +111,12 @@ WORDINGS: Mapping[str, Wording] = {
             "without a setting that was raised on the primary."
         },
     ),
-    "clone": Wording(("{member} was cloned from {source}.", "{member} was cloned."), "{member} could not be cloned"),
-    "rewind": Wording(
+    EventKind.CLONE: Wording(("{member} was cloned from {source}.", "{member} was cloned."), "{member} could not be cloned"),
+    EventKind.REWIND: Wording(
         ("The data of {member} had diverged from that of {source}, and was rewound.", "The data of {member} was rewound."),
         "The data of {member} could not be rewound",
     ),
-    "reinitialize": Wording(
+    EventKind.REINITIALIZE: Wording(
         ("The data of {member} was replaced by a clone of {source}.", "The data of {member} was replaced by a new clone."),
         "{member} could not be reinitialized",
         {
@@ -121,23 +125,23 @@ WORDINGS: Mapping[str, Wording] = {
             "upgrade.70": "The data of {member} was replaced by a clone with the cluster's new major version.",
         },
     ),
-    "recover": Wording(
+    EventKind.RECOVER: Wording(
         ("The data of {member} was recovered from the archive.",),
         "The data of {member} could not be recovered",
         {"backup.40 lead.82 restored.30": "The data of {member} was restored from a backup and recovered {why}."},
     ),
-    "upgrade": Wording(
+    EventKind.UPGRADE: Wording(
         ("The cluster moved {why}, with {target} as the primary.", "The cluster moved to another major version."),
         "The server on {member} could not be upgraded",
     ),
-    "pause": Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
-    "resume": Wording(("Maintenance mode was turned off.",)),
-    "drain": Wording(("The drain of {target} began, which takes it out of service.", "A drain began.")),
-    "undrain": Wording(("The drain of {target} was ended.", "A drain was ended.")),
-    "settings": Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
-    "agent": Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
-    "joined": Wording(("{member} joined the cluster.",)),
-    "gone": Wording(("{member} left the cluster, or its agent stopped reporting.",)),
+    EventKind.PAUSE: Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
+    EventKind.RESUME: Wording(("Maintenance mode was turned off.",)),
+    EventKind.DRAIN: Wording(("The drain of {target} began, which takes it out of service.", "A drain began.")),
+    EventKind.UNDRAIN: Wording(("The drain of {target} was ended.", "A drain was ended.")),
+    EventKind.SETTINGS: Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
+    EventKind.AGENT: Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
+    EventKind.JOINED: Wording(("{member} joined the cluster.",)),
+    EventKind.GONE: Wording(("{member} left the cluster, or its agent stopped reporting.",)),
 }
 """Every kind of event, by the value of its field `what`."""
 
@@ -201,13 +205,13 @@ def _what_happened(event_history: EventHistory, event: Event) -> str:
 def _fields(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
     """Returns the values that a sentence may name. None means unknown, and rules the sentence out."""
     target = event.target or event.member or "a member"
-    starts = event.crashed or event.what == "restart"
+    starts = event.crashed or event.what == EventKind.RESTART
     previous = leader_change.previous_event(event_history, event.member, event) if starts else None
     was_stopped = previous is not None and previous.what in STOPS and not previous.failed
     return {
         "member": event.member or target,
         "source": event.source if event.source not in ("", target) else None,
-        "target": (event.target or None) if event.what == "unfulfilled" else target,
+        "target": (event.target or None) if event.what == EventKind.UNFULFILLED else target,
         "timeline": f" (timeline {event.timeline})" if event.timeline else "",
         "number": f" ({event.timeline})" if event.timeline else "",
         "why": event.why.removesuffix(".") or None,
@@ -236,7 +240,7 @@ def _ended_request(event: Event) -> str:
 
 def _failover_cause(event_history: EventHistory, event: Event) -> str | None:
     """Returns what led to an automatic failover, as the beginning of a sentence."""
-    if event.what != "failover" or event.by or event.request:
+    if event.what != EventKind.FAILOVER or event.by or event.request:
         return None
     cause = leader_change.cause(event_history, event)
     begins_with_name = bool(event.source) and cause.startswith(event.source)
@@ -254,7 +258,9 @@ def _requester(event: Event) -> str | None:
         return "The leader's agent requested this because it was shutting down."
     if event.by:
         return f"Requested by {event.by}."
-    has_author = event.what in ("settings", "pause", "resume") or (event.request and event.what in events.LEADER_CHANGES)
+    has_author = event.what in (EventKind.SETTINGS, EventKind.PAUSE, EventKind.RESUME) or (
+        event.request and event.what in events.LEADER_CHANGES
+    )
     return "It is not known who requested this." if has_author else None
 
 
@@ -280,7 +286,7 @@ def _loss(event: Event) -> str | None:
     if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
         # They need not be the cluster's commits. If they were, the event of the failover says so.
         return f"That gave up {lost} that the leader does not have."
-    if lost is None and (event.what != "failover" or event.failed or event.restored_to):
+    if lost is None and (event.what != EventKind.FAILOVER or event.failed or event.restored_to):
         return None
     if lost is None and event.synchronous:
         return "All acknowledged commits were kept."

@@ -10,6 +10,7 @@ Patroni ignores the key. The event history is limited in events and in bytes, be
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from enum import StrEnum
 from functools import lru_cache
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -22,13 +23,67 @@ MAX_BYTES = 32 * 1024
 MAX_RECENT_EVENTS = 3
 """Events that a member keeps in its own key until the leader has put them into the event history."""
 
-LEADER_CHANGES = frozenset({"recorded", "bootstrap", "switchover", "failover", "promotion", "lead", "upgrade"})
+
+class EventKind(StrEnum):
+    """What an event says has happened. The values are stored and published."""
+
+    BOOTSTRAP = "bootstrap"  # a member created the cluster
+    RECORDED = "recorded"  # the event history begins
+    SWITCHOVER = "switchover"
+    FAILOVER = "failover"
+    PROMOTION = "promotion"  # neither a switchover nor a failover, such as of the leader's own standby
+    LEAD = "lead"  # a member acquired the leader lock without a promotion
+    DEMOTION = "demotion"  # a primary was stopped
+    UNFULFILLED = "unfulfilled"  # a request for another leader was not carried out
+    CANCELLED = "cancelled"  # a request was cancelled
+    REPLACED = "replaced"  # a request was replaced by a later one
+    DROPPED = "dropped"  # an agent dropped a request
+    TIMELINE = "timeline"  # the leader changed to a new timeline without a promotion
+    START = "start"
+    STOP = "stop"  # a server that was no primary was stopped
+    RESTART = "restart"
+    CLONE = "clone"
+    REWIND = "rewind"
+    REINITIALIZE = "reinitialize"
+    RECOVER = "recover"  # data was recovered from a backup or the archive
+    UPGRADE = "upgrade"
+    PAUSE = "pause"
+    RESUME = "resume"
+    DRAIN = "drain"
+    UNDRAIN = "undrain"
+    SETTINGS = "settings"  # the cluster's settings were changed
+    AGENT = "agent"  # an agent could not start, or runs again
+    JOINED = "joined"  # a member's key has appeared
+    GONE = "gone"  # a member's key has disappeared
+
+    @classmethod
+    def _missing_(cls, value: object) -> "EventKind | None":
+        """Accepts a kind that only another release knows, so that its events are shown and written back unchanged."""
+        if not isinstance(value, str):
+            return None
+        unknown = str.__new__(cls, value)
+        unknown._name_ = value.upper()
+        unknown._value_ = value
+        return unknown
+
+
+LEADER_CHANGES = frozenset(
+    {
+        EventKind.RECORDED,
+        EventKind.BOOTSTRAP,
+        EventKind.SWITCHOVER,
+        EventKind.FAILOVER,
+        EventKind.PROMOTION,
+        EventKind.LEAD,
+        EventKind.UPGRADE,
+    }
+)
 """Events that change the cluster's leader or timeline."""
-STOPS = frozenset({"demotion", "stop"})
+STOPS = frozenset({EventKind.DEMOTION, EventKind.STOP})
 """Events in which an agent stops its server."""
-ENDED_REQUESTS = frozenset({"cancelled", "replaced", "dropped"})
+ENDED_REQUESTS = frozenset({EventKind.CANCELLED, EventKind.REPLACED, EventKind.DROPPED})
 """Events of requests that were accepted and not carried out."""
-MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
+MINOR = frozenset({EventKind.JOINED, EventKind.GONE, EventKind.START, EventKind.STOP, EventKind.CLONE})
 """Events that are dropped first when the event history is full."""
 
 BY_AGENT_EXIT = "the end of its agent"
@@ -76,7 +131,7 @@ class Event(NamedTuple):
     """
 
     at: str
-    what: str
+    what: EventKind
     member: str = ""
     source: str = ""
     target: str = ""
@@ -149,7 +204,7 @@ def added(event_history: EventHistory, event: Event) -> EventHistory:
 def refusal(event_history: EventHistory, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
     last = next(
-        (event for event in reversed(event_history.events) if event.what == "agent" and event.member == member), None
+        (event for event in reversed(event_history.events) if event.what == EventKind.AGENT and event.member == member), None
     )
     return last if last is not None and last.failed else None
 
@@ -198,7 +253,7 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
         return None
     words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
     timeline, refused = json_values.timeline(document.get("timeline")), _refused(document.get("refused_s"))
-    event = Event(at, what, timeline=timeline, refused=refused, lost=_lost(document))._replace(**words)
+    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_lost(document))._replace(**words)
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
     return event._replace(waited=_refused(document.get("waited_s")), **flags)
 
@@ -223,7 +278,7 @@ _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True
 
 def to_mapping(event: Event) -> dict[str, object]:
     """The event as it is stored and shown. Unknown fields are omitted."""
-    written: dict[str, object] = {"at": event.at, "what": event.what}
+    written: dict[str, object] = {"at": event.at, "what": str(event.what)}
     written |= {key: getattr(event, name) for name, key in _WORDS.items() if getattr(event, name)}
     if event.timeline is not None:
         written["timeline"] = event.timeline

@@ -11,16 +11,17 @@ from pgctl.model.event_history.events import (
     STOPS,
     Event,
     EventHistory,
+    EventKind,
     WriteDowntime,
 )
 from pgctl.model.values.json_values import timestamp
 from pgctl.primitives.units import show_bytes, show_duration
 
-INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
+INTERRUPTS_WRITES = LEADER_CHANGES - {EventKind.RECORDED, EventKind.BOOTSTRAP, EventKind.LEAD}
 UNKNOWN = "unknown"
 DRIFT = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
-_NO_CAUSE = ENDED_REQUESTS | {"gone", "joined", "agent", "lead"}
+_NO_CAUSE = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
 
 _STOP_REASONS = {
     "follow.10 restored.10": "it accepted writes while another member was the leader",
@@ -109,8 +110,8 @@ def cause(event_history: EventHistory, event: Event) -> str:
         return f"requested by {event.by}"
     if event.request:
         return "on request"
-    if event.what != "failover" or event.noticed:
-        return event.why if event.what == "upgrade" else ""
+    if event.what != EventKind.FAILOVER or event.noticed:
+        return event.why if event.what == EventKind.UPGRADE else ""
     stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
     seen = probably_lost(event.source) if stated_as_fact else event.cause
     return _own_account(event_history, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
@@ -135,7 +136,7 @@ def loss(event: Event) -> str:
     """
     lost = event.lost
     if lost is None:
-        if event.what == "switchover" or event.standby_cluster:
+        if event.what == EventKind.SWITCHOVER or event.standby_cluster:
             return "nothing"
         return "nothing (all acknowledged commits kept)" if event.synchronous else UNKNOWN
     if not lost.size:

@@ -6,7 +6,7 @@ The waiting time is not a guess: the event history records the write downtime of
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model.event_history.events import EventHistory
+from pgctl.model.event_history.events import EventHistory, EventKind
 from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
@@ -59,7 +59,7 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
     }
 
 
-def measured(event_history: EventHistory, what: str) -> WritesWait:
+def measured(event_history: EventHistory, what: EventKind) -> WritesWait:
     """The write downtime of the last successful events of this kind."""
     found = [
         (event.refused.max_s, event.at[:10])
@@ -140,7 +140,7 @@ def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
     size, name = replay.left(best.lsn, best.replayed), best.name
     if size < replay.STEP or (request.switchover and not best.replay_held):
-        return measured(cluster.event_history, "switchover")
+        return measured(cluster.event_history, EventKind.SWITCHOVER)
     text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
     return WritesWait(text, size / replay.SLOW)
 
@@ -165,10 +165,10 @@ def of_restart(
             steps.append(f"{member.name} will be skipped.")
         elif member.name == cluster.leader_name and moves:
             steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
-            writes = measured(cluster.event_history, "switchover")
+            writes = measured(cluster.event_history, EventKind.SWITCHOVER)
         elif member.name == cluster.leader_name:
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
-            writes = measured(cluster.event_history, "restart")
+            writes = measured(cluster.event_history, EventKind.RESTART)
         else:
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Mapping
 
 from pgctl.model.event_history import events
-from pgctl.model.event_history.events import Event, EventHistory
+from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.settings import settings_table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -41,14 +41,14 @@ def recorded(event_history: EventHistory, before: Cluster, written: Mapping[str,
     former = digest(before.config)
     present = digest(written)
     if present != former:
-        event = Event(at, "settings", by=by, why=changed_names(before.config, written))
+        event = Event(at, EventKind.SETTINGS, by=by, why=changed_names(before.config, written))
         is_first = event_history.reported.config == former
         event_history = _with_event(event_history, event, is_first=is_first)
         if is_first:
             event_history = event_history._replace(reported=event_history.reported._replace(config=present))
     paused = settings_table.read(written, before.settings)[0].pause
     if paused != before.settings.pause:
-        event = Event(at, "pause" if paused else "resume", by=by)
+        event = Event(at, EventKind.PAUSE if paused else EventKind.RESUME, by=by)
         event_history = _with_event(event_history, event, is_first=event_history.reported.pause != paused)
         event_history = event_history._replace(reported=event_history.reported._replace(pause=paused))
     return event_history

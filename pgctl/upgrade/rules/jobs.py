@@ -1,6 +1,7 @@
 """The jobs of major upgrades, as values."""
 
 from pgctl.ha.types.jobs import Job, Owns
+from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import State
 from pgctl.model.server.server_config import ServerConfig, Upstream
 
@@ -11,7 +12,7 @@ class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=F
     to: int = 0
 
 
-class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING, backs_off=False):
+class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event=EventKind.UPGRADE, state=State.RESTARTING, backs_off=False):
     """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data gets no writes before it is
     authoritative.
 
@@ -68,7 +69,7 @@ class FallBack(Job, name="fall back", owns=Owns.SERVER):
     conf: ServerConfig = ServerConfig(standby=False)
 
 
-class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion", backs_off=False):
+class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event=EventKind.DEMOTION, backs_off=False):
     """Compares with the server of the new version, `first`; then closes the server here, whose configuration is `conf`, lets
     the other get all, and stops.
     """

@@ -4,7 +4,15 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.model.event_history import event_text, events, leader_change
-from pgctl.model.event_history.events import AFTER_LEASE, AT_AGENT_EXIT, Event, EventHistory, LostWal, WriteDowntime
+from pgctl.model.event_history.events import (
+    AFTER_LEASE,
+    AT_AGENT_EXIT,
+    Event,
+    EventHistory,
+    EventKind,
+    LostWal,
+    WriteDowntime,
+)
 
 AT = "2030-01-02T00:00:20+00:00"
 EARLIER = "2030-01-02T00:00:10+00:00"
@@ -73,3 +81,16 @@ def test_an_event_without_any_field_has_a_sentence(what):
 def test_the_wordings_name_rules_that_exist():
     named = {rule for wording in event_text.WORDINGS.values() for rules in wording.by_rule for rule in rules.split()}
     assert named | leader_change.STOP_REASONS.keys() <= {*RULES.by_id, AFTER_LEASE, AT_AGENT_EXIT}
+
+
+def test_every_kind_of_event_has_a_wording():
+    assert set(event_text.WORDINGS) == set(EventKind)
+
+
+def test_a_kind_of_another_release_is_shown_and_written_back_unchanged():
+    stored = {"at": "2030-01-01T00:00:00.000+00:00", "what": "Split brain", "member": "a"}
+    event = events.from_mapping(stored)
+    assert events.to_mapping(event) == stored
+    assert {event} == {events.from_mapping(stored)}
+    assert event.what not in set(EventKind)
+    assert event_text.describe(EventHistory(), event) == "a reported this event."
