@@ -18,8 +18,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.config.sections import StoreSection
-from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers
-from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers, FailoverDelay
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable

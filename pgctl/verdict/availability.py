@@ -2,8 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import MemberPicture, Picture, Source
 from pgctl.model.stored import membership
@@ -57,7 +56,7 @@ def _leader_problems(picture: Picture) -> list[str]:
     if leader is None:
         return [f"{name} holds the leader lock and {_why_no_key(picture.members.get(name))}"]
     if leader.state != State.RUNNING:
-        return [_with_problems(f"the leader {name} {states.predicate(leader.state)}", leader)]
+        return [_with_problems(f"the leader {name} {state_phrase(leader.state)}", leader)]
     if not membership.is_leading(leader):
         return [_with_problems(f"{name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
     return _own_problems(leader)
@@ -66,7 +65,7 @@ def _leader_problems(picture: Picture) -> list[str]:
 def _standby_problems(picture: Picture, member: Member) -> list[str]:
     shown = picture.members[member.name]
     if member.state != State.RUNNING:
-        return [_with_problems(f"{member.name} {states.predicate(member.state)}", member)]
+        return [_with_problems(f"{member.name} {state_phrase(member.state)}", member)]
     may_be_delayed = shown.expected is Expected.UNKNOWN and member.tags.nofailover
     if shown.expected is Expected.DELAYED or may_be_delayed:
         return _own_problems(member)

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.reports.trials import Trial
 from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.observations import Trial
 from pgctl.model.stored.cluster import Cluster
 from pgctl.rest import certificates
 from pgctl.verdict import (

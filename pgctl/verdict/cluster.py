@@ -9,10 +9,9 @@ from pgctl.model.members.member import Member, Role, State, slot_name
 from pgctl.model.overview import agent_advice, forecast, restarts, upgrade_status
 from pgctl.model.overview.pictures import Source
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.reports.trials import Trial
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import ErrorMessage, Subject
-from pgctl.model.server.observations import JobProgress
+from pgctl.model.server.observations import JobProgress, Trial
 from pgctl.model.settings import pair_setting, settings_table
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster

@@ -8,8 +8,7 @@ from pgctl import features
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.failover import fast_failover
-from pgctl.model.members import states
-from pgctl.model.members.member import Role, State
+from pgctl.model.members.member import Role, State, state_phrase
 from pgctl.model.overview import pictures
 from pgctl.model.overview.pictures import Source
 from pgctl.model.reports.peer_status import PeerStatus
@@ -297,7 +296,7 @@ def writes(reading: Reading) -> Writes:
     if leader is None or _is_unreachable(leader):
         return Writes(False, f"{leader_name} is unreachable" if leader_name else "no server runs as a primary")
     state = "read-only" if leader.state == State.RUNNING else leader.state
-    return Writes(False, _why_not_serving(leader) or f"the server of {leader_name} {states.predicate(state)}")
+    return Writes(False, _why_not_serving(leader) or f"the server of {leader_name} {state_phrase(state)}")
 
 
 def _is_unreachable(status: PeerStatus | None) -> bool:

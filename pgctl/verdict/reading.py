@@ -16,9 +16,8 @@ from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
 from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.overview.pictures import Picture, Source
-from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
 from pgctl.model.reports.etcd_status import EtcdStatus
-from pgctl.model.reports.failover_delay import FailoverDelay
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.stored import membership

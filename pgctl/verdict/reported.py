@@ -7,8 +7,7 @@ from collections.abc import Mapping
 from itertools import repeat
 from typing import NamedTuple
 
-from pgctl.model.members.member import Member
-from pgctl.model.members.problem_kinds import ProblemKind
+from pgctl.model.members.member import Member, ProblemKind
 from pgctl.model.overview import agent_advice
 from pgctl.verdict import members
 from pgctl.verdict.reading import Reading

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from pgctl.model.failover import hazards
 from pgctl.model.members.member import State
-from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.verdict import refusals
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading

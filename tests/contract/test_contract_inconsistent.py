@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import Credentials
-from pgctl.model.reports.trials import Trial
+from pgctl.model.server.observations import Trial
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal.lsns import Lsn

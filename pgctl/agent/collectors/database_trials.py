@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Mapping
 
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.postgresql.sql.connection import Connection

@@ -12,7 +12,7 @@ from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster

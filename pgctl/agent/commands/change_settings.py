@@ -3,13 +3,14 @@
 import logging
 from collections.abc import Callable, Mapping
 
+from pgctl.agent.commands import program_settings
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.server_config import ChangeForecast
-from pgctl.model.settings import config_owners, postgresql_section, program_settings, secret_settings, settings_table
+from pgctl.model.settings import config_owners, postgresql_section, secret_settings, settings_table
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import RequestRefused, ServerError

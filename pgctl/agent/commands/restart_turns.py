@@ -16,8 +16,7 @@ from pgctl.agent.commands.scheduled_restart import Dropped
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.failover import holdups
-from pgctl.model.members import states
-from pgctl.model.members.member import ScheduledRestart, Stage, State
+from pgctl.model.members.member import ScheduledRestart, Stage, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.primitives.units import Instant, show_duration
 
@@ -73,7 +72,7 @@ def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bo
     if restarts.awaited(view.cluster, seen.restarted):
         return None
     if own.state != State.RUNNING:
-        return Dropped(f"{view.me} {states.predicate(own.state)}")
+        return Dropped(f"{view.me} {state_phrase(own.state)}")
     if (why := scheduled_restart.obstacle(restart, view)) is not None:
         return Dropped(why)
     return Stage.RESTARTING if restart.stage is Stage.CLAIMED else Stage.CLAIMED

@@ -23,7 +23,7 @@ from pgctl.config.units import Unit
 from pgctl.dcs import factory
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice
-from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.reports.dcs_servers import FailoverDelay
 from pgctl.model.settings import poolers
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses

@@ -27,8 +27,7 @@ from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.failover import request_conflicts
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import agent_advice, pictures, restarts
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
@@ -227,7 +226,7 @@ class FleetRestart:
 
     def _why_down(self, seen: Observation) -> str | None:
         down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable(seen).items()}
-        down |= {each.name: f"{each.name} {states.predicate(each.state)}" for each in _in_transition(current(seen))}
+        down |= {each.name: f"{each.name} {state_phrase(each.state)}" for each in _in_transition(current(seen))}
         down |= restart_forecast.down_members(self._context, seen)
         return show_list([down[name] for name in sorted(down)]) if down else None
 

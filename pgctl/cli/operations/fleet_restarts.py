@@ -6,8 +6,7 @@ cluster and try the same value on the next. So a failed cluster holds back all o
 
 from collections.abc import Iterable
 
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, PendingParameter, State
+from pgctl.model.members.member import Member, PendingParameter, State, state_phrase
 from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -28,7 +27,7 @@ def outage(cluster: Cluster) -> str | None:
         return f"{cluster.leader_name} is unreachable" if cluster.leader_name else "there is no leader"
     if membership.is_leading(leader) or leader.state == State.RESTARTING:
         return None
-    return f"its leader {leader.name} {states.predicate('read-only' if leader.state == State.RUNNING else leader.state)}"
+    return f"its leader {leader.name} {state_phrase('read-only' if leader.state == State.RUNNING else leader.state)}"
 
 
 def obstacle(cluster: Cluster) -> str | None:

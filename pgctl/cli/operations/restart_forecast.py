@@ -11,8 +11,7 @@ from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Tur
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.output import times
 from pgctl.model.failover import sync_eligibility
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.forecast import Forecast, cautions, of_restart
 from pgctl.model.stored import membership
@@ -33,7 +32,7 @@ def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     down = {name: f"{name} is unreachable" for name in (*membership.silent(cluster), *_lost_hosts(context, cluster))}
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
-            down[member.name] = f"{member.name} {states.predicate(member.state)}"
+            down[member.name] = f"{member.name} {state_phrase(member.state)}"
     return down | {name: f"{name} does not stream" for name in _not_streaming(seen)}
 
 

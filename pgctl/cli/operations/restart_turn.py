@@ -16,8 +16,7 @@ from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, Req
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.failover import request_conflicts
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -272,7 +271,7 @@ class RestartServer(Step[Turn]):
         status = seen.answer(name)
         if restarts.serves(status):
             return self._ask_again(seen) or Turn.not_needed(name, answer.status)
-        text = states.predicate(status.state) if status.answered else status.why_unreachable
+        text = state_phrase(status.state) if status.answered else status.why_unreachable
         longest = restarts.longest_start(seen.keys)
         may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
         if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):

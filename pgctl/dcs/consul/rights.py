@@ -6,7 +6,7 @@ Changes nothing.
 from pgctl.dcs import client_errors
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import NODE
-from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.reports.dcs_servers import FailoverDelay
 from pgctl.primitives.units import Instant
 
 _RULES = f'`node "{NODE}" {{ policy = "write" }}` and `session "{NODE}" {{ policy = "write" }}`'

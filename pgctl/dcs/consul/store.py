@@ -59,8 +59,7 @@ from pgctl.dcs.consul.lease import ConsulLease, Sessions
 from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
-from pgctl.model.reports.dcs_servers import DcsServers
-from pgctl.model.reports.failover_delay import FailoverDelay
+from pgctl.model.reports.dcs_servers import DcsServers, FailoverDelay
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable

@@ -6,8 +6,7 @@ from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, Role, State
+from pgctl.model.members.member import Member, Role, State, state_phrase
 from pgctl.primitives.units import Instant, show_duration
 
 BOOTSTRAP_STATES = (
@@ -90,7 +89,7 @@ def _show_bootstrapping_members(view: ReadView) -> str:
         return _show_initialize(view)
     members = _bootstrapping_members(view)
     if members or seen is None:
-        return ", ".join(f"{each.name} {states.predicate(each.state)}" for each in members)
+        return ", ".join(f"{each.name} {state_phrase(each.state)}" for each in members)
     waited = show_duration(view.now - seen[1])
     patience = show_duration(2 * view.settings.ttl)
     return f"no member has worked on it for {waited}, of {patience} to wait"

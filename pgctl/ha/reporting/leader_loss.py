@@ -20,8 +20,7 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.event_history import leader_change
 from pgctl.model.event_history.events import BY_AGENT_EXIT, WriteDowntime
-from pgctl.model.members import states
-from pgctl.model.members.member import State
+from pgctl.model.members.member import State, state_phrase
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -109,7 +108,7 @@ def _cause(view: View, cluster: Cluster, found: LeaderLoss) -> str:
     if found.leader in host_loss.suspected(view):
         return f"{found.leader}'s host stopped answering"
     if (former := cluster.member(found.leader)) is not None:
-        in_past_tense = f" {states.predicate(former.state)}".replace(" is ", " was ").replace(" has ", " had ")
+        in_past_tense = f" {state_phrase(former.state)}".replace(" is ", " was ").replace(" has ", " had ")
         return "" if former.state == State.RUNNING else f"{former.name}'s server{in_past_tense}"
     own = cluster.member(view.me)
     is_connected = own is not None and not own.tags.replicatefrom and found.stream_ended_at is None

@@ -16,8 +16,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.failover import holdups, sync_eligibility
-from pgctl.model.members.member import BackendCrashes, Member, Role, State
-from pgctl.model.members.problem_kinds import ProblemKind
+from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role, State
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Status
 from pgctl.model.wal import replay

@@ -10,8 +10,7 @@ from typing import NamedTuple
 from pgctl.model.event_history.events import BY_AGENT_EXIT
 from pgctl.model.failover import data_assessment, hazards, sync_candidate, sync_eligibility
 from pgctl.model.failover.data_assessment import Assessment, DataState
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, MemberName, State
+from pgctl.model.members.member import Member, MemberName, State, state_phrase
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
@@ -259,7 +258,7 @@ def stored_status(member: Member) -> PeerStatus:
         unready_slots=member.unready_slots,
         hazard=member.hazard,
         live=False,
-        problem=f"its server {states.predicate(member.state)}",
+        problem=f"its server {state_phrase(member.state)}",
     )
 
 
@@ -268,7 +267,7 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
     cluster = election.cluster
     recovery_target = election.request.restored_to if election.request else ""
     if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
-        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
+        yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     elif not member.reachable:
         yield Blocker(Reason.UNREACHABLE, member.why_unreachable)
     if recovery_target:
@@ -416,7 +415,7 @@ def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> I
     """Yields a blocker if the member does not stream. A primary that stops sends its last WAL only to connected standbys."""
     stored = cluster.member(member.name)
     if member.state in (State.STOPPING, State.RESTARTING):
-        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
+        yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
         return
     if leader.senders is None:

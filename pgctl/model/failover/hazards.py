@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster

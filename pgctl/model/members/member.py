@@ -57,6 +57,51 @@ class State(StrEnum):
     RESTORED = "restored"  # its data is at a recovery target
 
 
+_STATE_PHRASES: dict[str, str] = {
+    State.INITIALIZING: "is initializing a new cluster",
+    State.INITDB_FAILED: "failed to run initdb",
+    State.RUNNING_CUSTOM_BOOTSTRAP: "is running its bootstrap script",
+    State.CUSTOM_BOOTSTRAP_FAILED: "failed to run its bootstrap script",
+    State.CREATING_REPLICA: "is being cloned",
+    State.STARTING_AFTER_CUSTOM_BOOTSTRAP: "is starting after its bootstrap script",
+    State.START_FAILED: "failed to start",
+    State.RESTART_FAILED: "failed to restart",
+    State.STOP_FAILED: "failed to stop",
+    State.CRASHED: "has crashed",
+    **dict.fromkeys(("", "unknown"), "is in an unknown state"),
+}
+
+
+def state_phrase(state: str | None) -> str:
+    """Returns the state as it follows a member's name in a sentence: `is stopped`, or `failed to start`."""
+    return _STATE_PHRASES.get(state or "", f"is {state}")
+
+
+class ProblemKind(StrEnum):
+    """The kinds of problem that a member reports in its key, so that no reader has to recognize a sentence.
+
+    The values are published. A reader must expect others, and problems without a kind.
+    """
+
+    NOT_SERVING = "not serving"
+    WRAPAROUND = "wraparound"
+    FULL_DISK = "full disk"
+    RESTORED = "restored"
+    NEEDS_DECISION = "needs decision"
+    ABANDONED_DATA = "abandoned data"
+    FAILURE = "failure"
+    NAME = "name"
+    NEXT_START = "next start"
+    FAILED_START = "failed start"
+    SLOW_REPLAY = "slow replay"
+    HELD_REPLAY = "held replay"
+    SLOW_STANDBY = "slow standby"
+    OUTDATED_DCS = "outdated DCS"
+    LOST_SLOT = "lost slot"
+    UNREADY_SLOT = "unready slot"
+    REJECTED_PARAMETER = "rejected parameter"
+
+
 class Tags(NamedTuple):
     """The interpreted tags. Where a flag and its priority disagree, the flag has won."""
 

@@ -1,4 +1,4 @@
-"""The servers that make up a DCS, and whether they keep a quorum without some hosts. Pure."""
+"""The servers that make up a DCS, whether they keep a quorum without some hosts, and what delays a failover there. Pure."""
 
 from collections.abc import Collection
 from enum import StrEnum
@@ -53,3 +53,11 @@ class DcsServers(NamedTuple):
 
 
 NOT_REPLICATED = DcsServers()
+
+
+class FailoverDelay(NamedTuple):
+    """This is why the DCS would keep a lost leader's lock for longer than the `ttl`, and what to do about it."""
+
+    problem: str
+    evidence: str
+    remedy: str

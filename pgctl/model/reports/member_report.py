@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.model.members.member import PendingParameter, ScheduledRestart
-from pgctl.model.reports.trials import FailedTrial
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import (
     ChecksumFailures,
     DiskSpace,
     Edit,
+    FailedTrial,
     JobProgress,
     KeptWal,
     Lag,

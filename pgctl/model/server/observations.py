@@ -1,5 +1,6 @@
 """The values of which a member's report is made. The names of their fields are published."""
 
+from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl.model.wal.lsns import Lsn
@@ -162,3 +163,30 @@ class UnreachedAgent(NamedTuple):
     address: str = ""
     problem: str = ""
     for_s: float = 0.0
+
+
+class Trial(StrEnum):
+    """What a member tries now, because it would have to do it after a change of primary.
+
+    The values are published, and are the ids of the checks that report them.
+    """
+
+    DATABASE = "database"  # a session in a database of its own server
+    SKIPPED = "untried"  # the same, if it fails for a reason that concerns only the agent's own session
+    LIBRARY = "library"  # the file of a library that the catalogs name
+    REPLICATION = "replication-login"  # a replication connection to another member
+    REWIND = "rewind-login"  # a session on another member, with the privileges that pg_rewind needs
+    NO_REWIND = "rewind"  # the same, if the role has no password, so that a clone takes the place of a rewind
+
+
+class FailedTrial(NamedTuple):
+    """A trial that has failed. `target` is the database, the library, or the member to which it has connected."""
+
+    trial: str = ""
+    target: str = ""
+    message: str = ""
+    sqlstate: str = ""
+    role: str = ""
+    hint: str = ""
+    expired: bool = False
+    """The role's VALID UNTIL has passed. The server refuses such a password as if it were wrong."""

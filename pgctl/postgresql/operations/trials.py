@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.reports.trials import FailedTrial, Trial
 from pgctl.model.server import own_sessions
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import version
 from pgctl.postgresql.config import requirements

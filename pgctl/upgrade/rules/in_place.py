@@ -23,7 +23,7 @@ from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.features.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
-from pgctl.model.members import states
+from pgctl.model.members.member import state_phrase
 from pgctl.model.overview import pictures
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import Picture
@@ -190,7 +190,7 @@ def close(view: ReadView) -> Plan:
 
 def _show_leader(view: ReadView) -> str:
     leader = view.cluster.leader_member
-    return server_facts.show_leader(view) if leader is None else f"{leader.name} {states.predicate(leader.state)}"
+    return server_facts.show_leader(view) if leader is None else f"{leader.name} {state_phrase(leader.state)}"
 
 
 @fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)

@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgctl.agent.commands import change_settings
+from pgctl.agent.commands import change_settings, program_settings
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.settings import program_settings, settings_table
+from pgctl.model.settings import settings_table
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.agent import all_handlers

@@ -6,7 +6,7 @@ import urllib3
 from pgctl.agent.collectors.database_trials import DatabaseTrials
 from pgctl.config.sections import PostgresSection
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.reports.trials import FailedTrial, Trial
+from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import trials
 from pgctl.primitives.errors import ServerError

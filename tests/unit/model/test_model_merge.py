@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.settings import program_settings
+from pgctl.agent.commands import program_settings
 from pgctl.model.values import merge
 
 

@@ -11,9 +11,10 @@ from pgctl.model.reports import partner
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.partner import Link
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.reports.trials import FailedTrial, Trial
 from pgctl.model.server.observations import (
+    FailedTrial,
     ProxyProbe,
+    Trial,
 )
 from pgctl.model.settings import settings_table
 from pgctl.model.settings.proxy_setting import Proxy

@@ -6,8 +6,7 @@ import pytest
 
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.doctor import checks as doctor_checks
-from pgctl.model.members.member import Role, State
-from pgctl.model.members.problem_kinds import ProblemKind
+from pgctl.model.members.member import ProblemKind, Role, State
 from pgctl.model.settings import settings_table
 from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import accepted, judge

@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.model.documents import member_document
-from pgctl.model.members.problem_kinds import ProblemKind
+from pgctl.model.members.member import ProblemKind
 from pgctl.verdict import judge
 from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read

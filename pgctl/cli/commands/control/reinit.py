@@ -13,8 +13,7 @@ from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, State, nothing
+from pgctl.model.members.member import Member, State, nothing, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.forecast import of_reinit, reinit_step
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -246,7 +245,7 @@ def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) 
         return RequestOutcome.STARTED, f"waits, because {explanation['withheld']}"
     failure = str(explanation.get("last_failure") or "")
     if now.patroni and now.state in restarts.FAILED_STATES:
-        return RequestOutcome.FAILED, f"its server {states.predicate(now.state)}"
+        return RequestOutcome.FAILED, f"its server {state_phrase(now.state)}"
     if now.patroni and now.state == State.STARTING:  # it says the same while it tries again and again
         return RequestOutcome.UNKNOWN, now.state
     if now.state != "running":

@@ -12,8 +12,7 @@ from pgctl.cli.operations import forecast, monitor, outcome, settings_operations
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model.members import states
-from pgctl.model.members.member import Member, Role, State
+from pgctl.model.members.member import Member, Role, State, state_phrase
 from pgctl.model.settings import settings_table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
@@ -183,7 +182,7 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
     if leader is None:
         return ("No member holds the leader lock.",)
     if not change.is_complete(leader):
-        return (f"{leader.name} {states.predicate(leader.state)}.",) if leader.state != State.RUNNING else ()
+        return (f"{leader.name} {state_phrase(leader.state)}.",) if leader.state != State.RUNNING else ()
     return (
         f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
         *(f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]),
