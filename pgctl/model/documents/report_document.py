@@ -6,7 +6,7 @@ it is unknown. The tables below list the exceptions. Reading never raises: a val
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, NamedTuple, get_args, get_origin
+from typing import Any, NamedTuple
 
 from pgctl.model.documents import cluster_documents, member_document
 from pgctl.model.members.identity import AgentId
@@ -17,6 +17,7 @@ from pgctl.model.server.server_state import WalEnd
 from pgctl.model.server.serving import Wraparound
 from pgctl.model.stored import membership
 from pgctl.model.values import json_values
+from pgctl.model.values.json_codec import Codec, Form, read_flag
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 
@@ -129,18 +130,11 @@ def write_fields(report: MemberReport, *names: str) -> dict[str, object]:
 # --- the form of each type --------------------------------------------------------------------------------------------
 
 
-class _Form(NamedTuple):
-    """Converts the values of one type. `read` returns None for what is no such value."""
-
-    read: Callable[[Any], Any]
-    write: Callable[[Any], object] = lambda value: value
-
-
 class _Field(NamedTuple):
     name: str
     section: str
     key: str
-    form: _Form
+    form: Form
     is_left_out_if_empty: bool
 
 
@@ -150,7 +144,7 @@ def _fields() -> tuple[_Field, ...]:
     fields = []
     for index, (name, kind) in enumerate(MemberReport.__annotations__.items()):
         section, key = _PLACES.get(name, (_TOP if index < _FIRST_OWN else _OWN, name))
-        form = _FORMS_BY_NAME.get(name) or _form(kind)
+        form = _FORMS_BY_NAME.get(name) or Codec(_FORMS, _SPARSE).form(kind)
         fields.append(_Field(name, section, key, form, name in left_out))
     return tuple(fields)
 
@@ -162,56 +156,6 @@ def _by_place() -> Mapping[str, Mapping[str, _Field]]:
     }
 
 
-def _form(kind: Any) -> _Form:
-    if kind in _FORMS:
-        return _FORMS[kind]
-    arguments = get_args(kind)
-    if type(None) in arguments:
-        return _form(arguments[0])
-    if get_origin(kind) is tuple:
-        return _list_of(_form(arguments[0]))
-    return _object_of(_form(arguments[1])) if get_origin(kind) is Mapping else _record(kind)
-
-
-def _list_of(item: _Form) -> _Form:
-    def read_list(raw: object) -> object:
-        return tuple(each for each in map(item.read, raw) if each is not None) if isinstance(raw, (list, tuple)) else None
-
-    return _Form(read_list, lambda values: list(map(item.write, values)))
-
-
-def _object_of(item: _Form) -> _Form:
-    def read_object(raw: object) -> object:
-        if not isinstance(raw, dict):
-            return None
-        return {key: value for key, each in raw.items() if (value := item.read(each)) is not None}
-
-    return _Form(read_object, lambda values: {key: item.write(each) for key, each in values.items()})
-
-
-def _record(kind: Any) -> _Form:
-    """Returns the form of a named tuple. A missing field gets its default, and without one the whole value is unknown."""
-    forms = {name: _form(field) for name, field in kind.__annotations__.items()}
-    required = forms.keys() - kind._field_defaults.keys()
-    left_out = (None, "") if kind in _SPARSE else ()
-
-    def read_record(raw: object) -> object:
-        if not isinstance(raw, dict):
-            return None
-        values = {name: value for name, form in forms.items() if (value := form.read(raw.get(name))) is not None}
-        return kind(**values) if required <= values.keys() else None
-
-    def write_record(record: tuple[object, ...]) -> object:
-        pairs = zip(forms, record, strict=True)
-        return {name: None if value is None else forms[name].write(value) for name, value in pairs if value not in left_out}
-
-    return _Form(read_record, write_record)
-
-
-def _read_flag(raw: object) -> bool | None:
-    return json_values.flag(raw) if isinstance(raw, (int, str)) else None
-
-
 def _read_positions(raw: object) -> WalPositions | None:
     if not isinstance(raw, dict):
         return None
@@ -220,7 +164,7 @@ def _read_positions(raw: object) -> WalPositions | None:
         json_values.position(raw.get("received_location")),
         json_values.position(raw.get("replayed_location")),
         json_values.text(raw.get("replayed_timestamp")),
-        _read_flag(raw.get("paused")),
+        read_flag(raw.get("paused")),
         next((key for key, value in raw.items() if value is None and key.endswith("_location")), ""),
     )
 
@@ -257,20 +201,14 @@ def _write_restart(restart: ScheduledRestart) -> object:
     return {key: value for key, value in fields.items() if key != "postmaster_start_time"}
 
 
-_FORMS: Mapping[object, _Form] = {
-    str: _Form(lambda raw: raw if isinstance(raw, str) else None),
-    bool: _Form(_read_flag),
-    int: _Form(json_values.integer),
-    float: _Form(json_values.seconds),
-    Lsn: _Form(json_values.position),
-    Mapping[str, object]: _Form(json_values.mapping, dict),
-    WalPositions: _Form(_read_positions, _write_positions),
-    WalEnd: _Form(_read_wal_end, lambda end: {"timeline": end.timeline, "location": end.lsn}),
-    Lag: _Form(_read_lag, _write_lag),
-    History: _Form(_read_promotion, lambda history: cluster_documents.write_promotion(history).get("last_promotion")),
-    tuple[PendingParameter, ...]: _Form(member_document.read_reasons, member_document.write_reasons),
-    ScheduledRestart: _Form(member_document.read_restart, _write_restart),
+_FORMS: Mapping[object, Form] = {
+    WalPositions: Form(_read_positions, _write_positions),
+    WalEnd: Form(_read_wal_end, lambda end: {"timeline": end.timeline, "location": end.lsn}),
+    Lag: Form(_read_lag, _write_lag),
+    History: Form(_read_promotion, lambda history: cluster_documents.write_promotion(history).get("last_promotion")),
+    tuple[PendingParameter, ...]: Form(member_document.read_reasons, member_document.write_reasons),
+    ScheduledRestart: Form(member_document.read_restart, _write_restart),
 }
-_NAME = _Form(lambda raw: None if raw is None else str(raw))
+_NAME = Form(lambda raw: None if raw is None else str(raw))
 """A name in a YAML file may be a number."""
-_FORMS_BY_NAME = {"timeline": _Form(json_values.timeline), "scope": _NAME, "name": _NAME}
+_FORMS_BY_NAME = {"timeline": Form(json_values.timeline), "scope": _NAME, "name": _NAME}
