@@ -10,10 +10,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgctl.agent.api import status as api_status
+from pgctl.agent.api.explain import explain
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.documents import report_document
+from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.event_history import event_text
 from pgctl.model.event_history.events import EventKind, Reported
 from pgctl.model.members.member import Member, State
@@ -124,7 +125,7 @@ def overview(
         leader = last_leader(snapshot)
         was_watched = heard.refused_since is not None or leader == snapshot.view.me or leader in heard.seen_lost
         writes |= {"since": date(since), **({} if was_watched else {"at_least": True})}
-    explained = api_status.explain(snapshot, now)
+    explained = explanation_document.write(explain(snapshot, now))
     document: Document = {
         "scope": snapshot.scope,
         "name": snapshot.view.me,

@@ -16,13 +16,14 @@ from urllib.parse import parse_qsl
 from pgctl.agent.api import health as api_health
 from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
+from pgctl.agent.api.explain import explain
 from pgctl.agent.api.members import NO_ANSWERS, Heard
 from pgctl.agent.api.validation import request as validation
 from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import JSON, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, Handlers
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model.documents import cluster_documents
+from pgctl.model.documents import cluster_documents, explanation_document
 from pgctl.model.event_history import event_text
 from pgctl.model.failover.failover_checks import rejections
 from pgctl.model.overview import forecast
@@ -272,7 +273,7 @@ _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] =
     **dict.fromkeys(_DOCUMENTS, _stored),
     schema.FAILSAFE: _failsafe,
     schema.METRICS: lambda _, found, now: Reply(200, metrics.render(found, now), metrics.TYPE),
-    schema.EXPLAIN: lambda _, found, now: _json(200, api_status.explain(found, now)),
+    schema.EXPLAIN: lambda _, found, now: _json(200, explanation_document.write(explain(found, now))),
     schema.PERMISSION: lambda *_: _json(200, {"permitted": True}),  # else it was refused
     schema.PAGE: lambda *_: page.reply(),
     schema.LOGIN: lambda *_: Reply(303, "", headers={"Location": schema.PAGE[1:]}),  # the sender has logged in

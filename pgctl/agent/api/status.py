@@ -1,22 +1,14 @@
-"""What this member says of itself: the report that peers and health checks read, and `explain`. Pure."""
+"""What this member says of itself: the report that peers and health checks read. Pure."""
 
 import pgctl
-from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.agent.shared.tasks import NEVER, TaskState
 from pgctl.ha import irreversible
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, serving
-from pgctl.ha.irreversible import Withheld
-from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
-from pgctl.ha.reporting.own_events import OwnEvents
-from pgctl.ha.retries import Retries
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.sync import first_checkpoint
-from pgctl.ha.types.view import Decision, View
-from pgctl.ha.vacancy import Vacancy
+from pgctl.ha.types.view import View
 from pgctl.model.documents import report_document
-from pgctl.model.event_history import events
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Role
 from pgctl.model.reports import partner
@@ -182,7 +174,7 @@ def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -
     return report._replace(
         lag=snapshot.lag(now),
         errors=(*snapshot.failures(), *(report.errors or ())),
-        job=None if view.running is None else _job(snapshot, now),
+        job=None if view.running is None else job_progress(snapshot, now),
         standbys_needed=_standbys_needed(server),
         pair=None if link is None else partner.write_link(link),
         alerts=snapshot.alerts,
@@ -261,72 +253,7 @@ def promise_headers(snapshot: AgentSnapshot, now: Instant) -> dict[str, str]:
     return headers
 
 
-def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """Why this member does what it does: the last rule, what made it hold, and what was passed over before it."""
-    view, decision = snapshot.view, snapshot.decision
-    waited, data = view.recall(Vacancy).since, own_data.assessment(snapshot.decided_view or view)
-    return {
-        "name": view.me,
-        "scope": snapshot.scope,
-        "role": role(snapshot, now),
-        "state": state(snapshot, now),
-        "rule": decision.rule if decision else None,
-        "sentence": decision.sentence if decision else "no cycle has ended yet",
-        "reason": decision.reason if decision else "",
-        "facts": list(decision.facts) if decision else [],
-        "passed_over": _passed_over(snapshot.decided_view or view, decision) if decision else [],
-        "since_s": round(max(0.0, now - snapshot.rule_since), 3),
-        "cycle_age_s": round(max(0.0, now - snapshot.cycle_done_at), 3),
-        "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
-        "next_look_s": round(max(0.0, decision.wake_at - now), 3) if decision else None,
-        "job": job._asdict() if (job := _job(snapshot, now)) else None,
-        "lease_left_s": round(snapshot.lease.left(now), 3),
-        "failsafe": failsafe_active(snapshot, now),
-        "leader": snapshot.cluster.leader_name if snapshot.cluster else None,
-        "former_leader": view.recall(Vacancy).former_leader,
-        "leaderless_s": None if waited is None else round(max(0.0, now - waited), 3),
-        "cut": view.dcs_problem,
-        "server": str(view.server.phase),
-        "data": {"verdict": str(data.state), "evidence": data.evidence},
-        "problem": member_key.problem(view),
-        "last_failure": decision.memory.of(Retries).last_failure if decision else "",
-        "withheld": decision.memory.of(Withheld).objection if decision else "",
-        "timeline": view.server.timeline,
-        "pause": view.settings.pause,
-        "overrides": list(view.server.overrides),
-        "problems": list(member_key.problems(view)),
-        "deeds": [events.to_mapping(event) for event in view.recall(OwnEvents).recent_events],
-        "tasks": [_task(state, now) for state in snapshot.tasks()],
-    }
-
-
-def _task(state: TaskState, now: Instant) -> dict[str, object]:
-    """Describes a task and its last run. A field is None if there is no such run."""
-    last = state.last
-    running_since = state.running_since
-    due_in = max(0.0, state.due_at - now)
-    return {
-        "name": state.task.name,
-        "running_s": None if running_since is None else round(now - running_since, 3),
-        "next_s": None if due_in == NEVER else round(due_in, 3),
-        "ended_ago_s": last and round(now - last.ended_at, 3),
-        "took_s": last and round(last.ended_at - last.began_at, 3),
-        "failures": last.failures if last else 0,
-        "error": str(last.error) if last and last.error else None,
-        "postponed": last and last.postponed,
-    }
-
-
-def _passed_over(view: View, decision: Decision) -> list[dict[str, str]]:
-    """The rules that were tried before, and why each did not hold. The view may be a later one than the decision's."""
-    return [
-        {"rule": rule, "sentence": RULES.by_id[rule].sentence, "failed": fact, "because": RULES.facts[fact].why_not(view)}
-        for rule, fact in decision.passed_over
-        if RULES.by_id[rule].applies(view)
-    ]
-
-
-def _job(snapshot: AgentSnapshot, now: Instant) -> JobProgress | None:
+def job_progress(snapshot: AgentSnapshot, now: Instant) -> JobProgress | None:
     job = snapshot.view.job
     if job is None:
         return None

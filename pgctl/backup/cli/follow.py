@@ -1,6 +1,5 @@
 """Asks a member to recover to a point in time, waits for it, and then may make it the cluster's leader."""
 
-from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
 
@@ -11,8 +10,10 @@ from pgctl.cli.operations import jobs, member_operations, switchover
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import LONGEST, RequestOutcome
 from pgctl.cli.output import times
+from pgctl.model.event_history.events import Event
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -34,7 +35,7 @@ def holds(status: PeerStatus, to: datetime) -> bool:
     return found == to
 
 
-def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, before: str | None = None) -> JobState:
+def read(status: PeerStatus, explanation: Explanation, to: datetime, before: str | None = None) -> JobState:
     """The progress of a member that was asked to recover to that target.
 
     `before` is the time of its previous recovery, if this command has asked for another.
@@ -43,21 +44,21 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, be
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
-    if not holds(status, to):
-        failed = _last_recovery(explanation).get("failed")
-        return RequestOutcome.FAILED, str(failed or "the recovery was cut short, and the member is made a standby again")
     last = _last_recovery(explanation)
-    if before is not None and last.get("at") != before and last.get("failed"):
-        return RequestOutcome.FAILED, str(last["failed"])
+    if not holds(status, to):
+        failed = last.failed if last else ""
+        return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
+    if before is not None and last is not None and last.at != before and last.failed:
+        return RequestOutcome.FAILED, last.failed
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
-    failure = str(explanation.get("last_failure") or "")
+    failure = explanation.last_failure
     return RequestOutcome.FAILED if failure else RequestOutcome.STARTED, failure or status.state
 
 
-def _last_recovery(explanation: Mapping[str, object]) -> Mapping[str, object]:
-    """Returns the event of the member's last recovery, or an empty mapping."""
-    return next((row for row in reversed(json_values.rows(explanation.get("deeds"))) if row.get("what") == "recover"), {})
+def _last_recovery(explanation: Explanation) -> Event | None:
+    """Returns the event of the member's last recovery, if it reports one."""
+    return next((event for event in reversed(explanation.recent_events) if event.what == "recover"), None)
 
 
 def request_recovery(context: CommandContext, member: Member, to: datetime) -> None:
@@ -98,13 +99,13 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
         (explanation,) = member_operations.explain(context, member)
         if (job := member_operations.job(explanation)) is not None:
             context.print_progress(member.name, job)
-        heard = context.clock.now() if explanation else heard
+        heard = context.clock.now() if explanation.answered else heard
         last = _last_recovery(explanation)
-        if job is None and last.get("at", before) != before:
-            if failed := last.get("failed"):
-                raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=str(failed))
+        if job is None and last is not None and last.at != before:
+            if last.failed:
+                raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=last.failed)
             return
-        busy = context.clock.now() if job is not None or not explanation else busy
+        busy = context.clock.now() if job is not None or not explanation.answered else busy
         if context.clock.now() - busy > _IDLE:
             hint = f"Its agent ended meanwhile. To try it again: {again}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
@@ -126,7 +127,8 @@ def print_repository(context: CommandContext, cluster: Cluster, member: Member) 
 
 def last_recovery(context: CommandContext, member: Member) -> str:
     """When the last recovery ended; empty if there was none."""
-    return str(_last_recovery(*member_operations.explain(context, member)).get("at", ""))
+    last = _last_recovery(*member_operations.explain(context, member))
+    return last.at if last else ""
 
 
 def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, again: str) -> None:

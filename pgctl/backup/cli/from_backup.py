@@ -334,11 +334,11 @@ class FromBackup(Origin):
                 if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster
                 for explanation in member_operations.explain(context, *cluster.members):
-                    job = json_values.fields(explanation.get("job"))
-                    if job.get("ended") and not job.get("ok"):
-                        raise _failed(str(job.get("progress")))
-                    if job:
-                        heard, doing = context.clock.now(), str(job.get("progress") or "")
+                    if explanation.failed_job:
+                        raise _failed(explanation.failed_job.progress)
+                    if explanation.job:
+                        heard = context.clock.now()
+                        doing = explanation.job.progress
                         context.print_status(doing if "WAL" in doing else f"restoring {show_bytes(size)}")
             context.clock.sleep(Seconds(0.5))
         raise _failed("the agent does not answer")

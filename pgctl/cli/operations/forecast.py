@@ -8,6 +8,7 @@ from pgctl.cli.operations import member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster_view
+from pgctl.model.documents import explanation_document
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
 from pgctl.model.overview.forecast import Forecast, document
@@ -53,6 +54,6 @@ def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = 
         if answer.response is None:
             found[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
             continue
-        if busy and (job := member_operations.job(answer.document)) is not None:
+        if busy and (job := member_operations.job(explanation_document.read(answer.document))) is not None:
             found[answer.call.name] = f"is busy: {job}"
     return found

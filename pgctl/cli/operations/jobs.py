@@ -1,6 +1,6 @@
 """Follows members through long work, such as a clone or a restore, until each has ended."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from pgctl.cli.context import CommandContext
@@ -8,12 +8,13 @@ from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.members.member import Member, State
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 
 JobState = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
-Judge = Callable[[PeerStatus, Mapping[str, object]], JobState]
+Judge = Callable[[PeerStatus, Explanation], JobState]
 """It reads the state of a member's work from its status and its explanation."""
 WITHOUT_NEWS = 90.0
 """Seconds after which the command stops waiting for a member that does not answer or does not begin."""

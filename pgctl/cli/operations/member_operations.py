@@ -6,16 +6,17 @@ from typing import Any, NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model.documents import explanation_document
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, Failure, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -115,23 +116,24 @@ def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[Pee
     return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
-def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:
-    """Asks the members for their explanations. That of a member that does not answer is empty."""
+def explain(context: CommandContext, *members: Member) -> list[Explanation]:
+    """Asks the members for their explanations. That of a member that does not answer is `NO_EXPLANATION`."""
     answers = context.client.call_all([get(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
-    return [answer.document for answer in answers]
+    return [explanation_document.read(answer.document) for answer in answers]
 
 
-def job(explanation: Mapping[str, object]) -> str | None:
+def job(explanation: Explanation) -> str | None:
     """Returns the name and progress of the job that a member is running, or None if there is none."""
-    found = json_values.fields(explanation.get("job"))
-    return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else None
+    running = explanation.running_job
+    return f"{running.name}: {running.progress or 'under way'}" if running else None
 
 
-def step(explanation: Mapping[str, object]) -> str | None:
+def step(explanation: Explanation) -> str | None:
     """Returns what a member's restart or stop waits for, or None if it runs neither."""
-    found = json_values.fields(explanation.get("job"))
-    under_way = found.get("name") in ("restart", "stop") and not found.get("ended")
-    return str(found["progress"]) if under_way and found.get("progress") else None
+    running = explanation.running_job
+    if running is None or running.name not in ("restart", "stop"):
+        return None
+    return running.progress or None
 
 
 def ask(context: CommandContext, member: Member, operation: Operation[Q, A], request: Q, *, otherwise: str) -> A:

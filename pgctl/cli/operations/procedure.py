@@ -16,6 +16,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview.pictures import Picture
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable
@@ -95,7 +96,7 @@ class Observation:
     time_limit: Instant | None = None
     """The end of --timeout, if that is given."""
     store_error: StoreUnreachable | None = None
-    explanations: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
+    explanations: Mapping[str, Explanation] = field(default_factory=dict)
     restarted: frozenset[str] = frozenset()
     """These members were seen restarting on somebody else's request."""
     waits: Mapping[str, Progress] = field(default_factory=dict)

@@ -310,7 +310,7 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     name = answer.member
     explanation = seen.explanations[name]
     job = member_operations.job(explanation)
-    if job is not None or not explanation:
+    if job is not None or not explanation.answered:
         note = member_operations.step(explanation) or job or "its agent does not answer"
         if wait := seen.wait("job", f"{name} restarts", jobs.WITHOUT_NEWS, is_at_work=job is not None, notes={name: note}):
             return wait

@@ -151,8 +151,8 @@ class Runner:
         except StoreUnreachable as error:
             store_error = error
         reading = self._with_answers(keys, sources)
-        documents = member_operations.explain(context, *sources.explained)
-        explanations = {str(member.name): each for member, each in zip(sources.explained, documents, strict=True)}
+        answers = member_operations.explain(context, *sources.explained)
+        explanations = {str(member.name): each for member, each in zip(sources.explained, answers, strict=True)}
         now = context.clock.now()
         self.seen = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
         return self.seen

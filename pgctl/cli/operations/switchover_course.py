@@ -10,6 +10,7 @@ from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sou
 from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
 from pgctl.model.failover import holdups
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.explanation import NO_EXPLANATION
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored.cluster import Cluster
@@ -84,12 +85,12 @@ def sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
         return {"DCS": f"Waiting for the DCS, which does not answer ({seen.store_error})."}
     found = {phase: phase for phase in phases.describe_phases(sent.keys, seen.keys)}
     name = seen.keys.leader_name or ""
-    explanation = seen.explanations.get(name, {})
-    rule = str(explanation.get("rule") or "")
+    explanation = seen.explanations.get(name, NO_EXPLANATION)
+    rule = explanation.rule or ""
     if step := member_operations.step(explanation):
         found[step] = f"{name}: {step}"
     elif rule in _WAITS:
-        reason = f" ({explanation['reason']})" if explanation.get("reason") else ""
+        reason = f" ({explanation.reason})" if explanation.reason else ""
         found[_WAITS[rule]] = f"{name} {_WAITS[rule]}{reason}."
     return found
 

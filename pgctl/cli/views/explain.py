@@ -1,138 +1,146 @@
 """Members' explanations as text: first what holds for the whole cluster, then each member."""
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.documents import explanation_document
+from pgctl.model.reports.explanation import DataVerdict, Explanation, SkippedRule, TaskReport
 from pgctl.primitives.units import show_duration
 
-Explanation = Mapping[str, object]
+
+class Answer(NamedTuple):
+    """A member's explanation, and the document that it was read from, which `--format json` prints whole."""
+
+    explanation: Explanation
+    document: Mapping[str, object]
+
+    @classmethod
+    def of(cls, document: Mapping[str, object]) -> "Answer":
+        return cls(explanation_document.read(document), document)
+
+    @property
+    def is_explained(self) -> bool:
+        """Whether an agent of pgctl has answered. Before its first cycle it reports null as its rule."""
+        return "rule" in self.document
+
+    @property
+    def sees_no_leader(self) -> bool:
+        """Whether the agent says that there is no leader. One that leaves the field out says nothing about that."""
+        return "leader" in self.document and self.explanation.leader is None
 
 
-def summary(explanations: Sequence[Explanation]) -> tuple[str, ...]:
+def summary(answers: Sequence[Answer]) -> tuple[str, ...]:
     """Returns lines that say if the cluster is paused, has no leader, or cannot read its DCS."""
-    answered = [explanation for explanation in explanations if "rule" in explanation]
+    explained = [answer.explanation for answer in answers if answer.is_explained]
     lines = []
-    if any(explanation.get("pause") is True for explanation in answered):
+    if any(explanation.pause for explanation in explained):
         lines.append("The cluster is paused: servers are started, stopped and promoted only on request.")
-    without_store = [explanation for explanation in answered if explanation.get("cut")]
-    if without_store and len(without_store) == len(answered):
-        lines.append(f"No member that answers can read the DCS ({text(without_store[0], 'cut')}).")
+    without_dcs = [explanation for explanation in explained if explanation.dcs_problem]
+    if without_dcs and len(without_dcs) == len(explained):
+        lines.append(f"No member that answers can read the DCS ({without_dcs[0].dcs_problem}).")
         lines.append("Without it no member can be promoted; a primary continues while its lease lasts.")
-    elif without_store:
-        names = ", ".join(str(explanation["name"]) for explanation in without_store)
-        lines.append(f"{names}: the agent cannot read the DCS ({text(without_store[0], 'cut')}).")
-    elif answered and all("leader" in explanation and explanation["leader"] is None for explanation in answered):
-        lines += _without_leader(explanations, answered)
+    elif without_dcs:
+        names = ", ".join(explanation.name for explanation in without_dcs)
+        lines.append(f"{names}: the agent cannot read the DCS ({without_dcs[0].dcs_problem}).")
+    elif explained and all(answer.sees_no_leader for answer in answers if answer.is_explained):
+        lines += _without_leader([answer.explanation for answer in answers])
     return tuple(lines)
 
 
-def _without_leader(explanations: Sequence[Explanation], answered: Sequence[Explanation]) -> list[str]:
-    longest = max((json_values.seconds(explanation.get("leaderless_s")) or 0.0 for explanation in answered), default=0.0)
+def _without_leader(explanations: Sequence[Explanation]) -> list[str]:
+    longest = max(explanation.leaderless_s or 0.0 for explanation in explanations)
     since = f", for {show_duration(longest)}" if longest else ""
-    former = {text(explanation, "former_leader") for explanation in answered}
-    silent = sorted(former - {str(explanation["name"]) for explanation in explanations} - {""})
-    gone = "".join(f" {name} was the last leader, and is unreachable." for name in silent)
+    former_leaders = {explanation.former_leader for explanation in explanations if explanation.former_leader}
+    unreachable = sorted(former_leaders - {explanation.name for explanation in explanations})
+    gone = "".join(f" {name} was the last leader, and is unreachable." for name in unreachable)
     return [
         f"There is no leader{since}.{gone} Why each member is not promoted:",
-        *(f"  {explanation['name']}: {reason(explanation)}" for explanation in explanations),
+        *(f"  {explanation.name}: {reason(explanation)}" for explanation in explanations),
     ]
 
 
 def reason(explanation: Explanation) -> str:
     """Returns the rule's sentence and its reason, or the problem of a member that does not answer."""
-    sentence, detail = text(explanation, "sentence") or text(explanation, "problem"), text(explanation, "reason")
-    return f"{sentence} ({detail})" if detail else sentence
+    sentence = explanation.sentence or explanation.problem
+    return f"{sentence} ({explanation.reason})" if explanation.reason else sentence
 
 
-def text(explanation: Explanation, key: str) -> str:
-    return str(explanation.get(key) or "")
-
-
-def duration(explanation: Explanation, key: str, *, compact: bool = False) -> str:
-    value = json_values.seconds(explanation.get(key))
-    return "" if value is None else show_duration(value, compact=compact)
-
-
-def listed(explanation: Explanation, key: str) -> str:
-    return ", ".join(json_values.texts(explanation.get(key)))
+def duration(seconds: float | None, *, compact: bool = False) -> str:
+    return "" if seconds is None else show_duration(seconds, compact=compact)
 
 
 def notes(explanation: Explanation) -> tuple[str, ...]:
-    """The job that a member is running, and what failed last."""
-    name = explanation["name"]
+    """Returns lines on the job that a member is running, on what failed last, and on its other problems."""
     lines = []
-    job = json_values.mapping(explanation.get("job"))
-    if job and not job.get("ended"):
-        spent = f" for {duration(job, 'for_s')}" if duration(job, "for_s") else ""
-        lines.append(f"{name}: {job.get('name')}{spent}: {job.get('progress') or 'under way'}")
-    if explanation.get("last_failure"):
-        lines.append(f"{name}: last failure: {explanation['last_failure']}")
-    if explanation.get("cut"):
-        lines.append(f"{name}: the DCS cannot be read: {explanation['cut']}")
-    shown = (explanation.get("last_failure"), explanation.get("problem"))
-    lines += [f"{name}: {each}" for each in json_values.texts(explanation.get("problems")) if each not in shown]
+    if job := explanation.running_job:
+        lines.append(f"{job.name} for {duration(job.for_s)}: {job.progress or 'under way'}")
+    if explanation.last_failure:
+        lines.append(f"last failure: {explanation.last_failure}")
+    if explanation.dcs_problem:
+        lines.append(f"the DCS cannot be read: {explanation.dcs_problem}")
+    shown = (explanation.last_failure, explanation.problem)
+    lines += [problem for problem in explanation.problems if problem not in shown]
     return tuple(lines)
 
 
-def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
+def in_full(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
     """Returns one member's explanation: its rule, since when, why, and with `earlier` its tasks and earlier rules."""
-    name = str(explanation["name"])
-    if "rule" not in explanation:
-        return (f"{name}: {text(explanation, 'problem')}",)
-    timeline = f"timeline {explanation['timeline']}" if explanation.get("timeline") else ""
-    waits, since = duration(explanation, "next_look_s"), duration(explanation, "since_s")
+    explanation = answer.explanation
+    if not answer.is_explained:
+        return (f"{explanation.name}: {explanation.problem}",)
+    timeline = f"timeline {explanation.timeline}" if explanation.timeline else ""
+    next_poll = duration(explanation.next_look_s)
+    since = duration(explanation.since_s)
     parts = {
-        "rule": f"{text(explanation, 'rule')}  {text(explanation, 'sentence')}",
-        "reason": text(explanation, "reason"),
-        "because": listed(explanation, "facts").replace("_", " "),
+        "rule": f"{explanation.rule or ''}  {explanation.sentence}",
+        "reason": explanation.reason,
+        "because": ", ".join(explanation.facts).replace("_", " "),
         "since": f"{since} ago" if since else "",
-        "server": ", ".join(filter(None, (text(explanation, "server"), timeline, text(explanation, "problem")))),
-        "data": _data(json_values.fields(explanation.get("data"))),
-        "leader": _leader(explanation),
-        "lease": f"{duration(explanation, 'lease_left_s')} left" if explanation.get("lease_left_s") else "",
-        "own file": f"overrides the cluster's {listed(explanation, 'overrides')}" if explanation.get("overrides") else "",
-        "next": f"polls again in {waits}, or when something changes" if waits else "",
+        "server": ", ".join(filter(None, (explanation.server, timeline, explanation.problem))),
+        "data": _data(explanation.data),
+        "leader": _leader(answer),
+        "lease": f"{duration(explanation.lease_left_s)} left" if explanation.lease_left_s else "",
+        "own file": f"overrides the cluster's {', '.join(explanation.overrides)}" if explanation.overrides else "",
+        "next": f"polls again in {next_poll}, or when something changes" if next_poll else "",
     }
     return (
-        f"{name}  {text(explanation, 'role')}, {text(explanation, 'state')}",
+        f"{explanation.name}  {explanation.role}, {explanation.state}",
         *(f"  {label:<7} {value}" for label, value in parts.items() if value),
-        *(f"  {line.removeprefix(f'{name}: ')}" for line in notes(explanation)),
-        *(_tasks(explanation) if earlier else ()),
-        *(_earlier_rules(explanation) if earlier else ()),
+        *(f"  {line}" for line in notes(explanation)),
+        *(_tasks(explanation.tasks) if earlier else ()),
+        *(_earlier_rules(explanation.passed_over) if earlier else ()),
     )
 
 
-def _data(data: Explanation) -> str:
-    evidence = text(data, "evidence")
-    return text(data, "verdict") + (f": it {evidence}" if evidence else "")
+def _data(data: DataVerdict) -> str:
+    return f"{data.verdict}: it {data.evidence}" if data.evidence else data.verdict
 
 
-def _tasks(explanation: Explanation) -> list[str]:
-    tasks = json_values.rows(explanation.get("tasks"))
+def _tasks(tasks: Sequence[TaskReport]) -> list[str]:
     lines = ["  Tasks:"] if tasks else []
     for task in tasks:
-        outcome = "failed" if task.get("error") else "postponed" if task.get("postponed") else "ran"
-        phrases = {"running_s": "running for {}", "ended_ago_s": f"{outcome} {{}} ago", "next_s": "next in {}"}
-        times = [phrase.format(duration(task, key)) for key, phrase in phrases.items() if duration(task, key)]
-        reason = task.get("error") or task.get("postponed")
+        outcome = "failed" if task.error else "postponed" if task.postponed else "ran"
+        phrases = {"running for {}": task.running_s, f"{outcome} {{}} ago": task.ended_ago_s, "next in {}": task.next_s}
+        times = [phrase.format(duration(seconds)) for phrase, seconds in phrases.items() if seconds is not None]
+        reason = task.error or task.postponed
         why = f": {reason}" if reason else ""
-        lines.append(f"    {text(task, 'name'):<18} {', '.join(times) or 'not needed'}{why}")
+        lines.append(f"    {task.name:<18} {', '.join(times) or 'not needed'}{why}")
     return lines
 
 
-def _earlier_rules(explanation: Explanation) -> list[str]:
-    rules = json_values.rows(explanation.get("passed_over"))
+def _earlier_rules(rules: Sequence[SkippedRule]) -> list[str]:
     lines = ["  Earlier rules, and why each did not apply:"] if rules else []
     for rule in rules:
-        lines.append(f"    {text(rule, 'rule')}  {text(rule, 'sentence')}".rstrip())
-        lines.append(f"      {text(rule, 'because') or 'it does not hold: ' + text(rule, 'failed')}")
+        lines.append(f"    {rule.rule}  {rule.sentence}".rstrip())
+        lines.append(f"      {rule.because or 'it does not hold: ' + rule.failed}")
     return lines
 
 
-def _leader(explanation: Explanation) -> str:
-    if explanation.get("cut"):
-        return f"not known: the DCS cannot be read ({explanation['cut']})"
-    if "leader" not in explanation:
-        return ""
-    since = duration(explanation, "leaderless_s")
-    return str(explanation["leader"]) if explanation["leader"] else f"none{f', for {since}' if since else ''}"
+def _leader(answer: Answer) -> str:
+    explanation = answer.explanation
+    if explanation.dcs_problem:
+        return f"not known: the DCS cannot be read ({explanation.dcs_problem})"
+    if not answer.sees_no_leader:
+        return explanation.leader or ""
+    since = duration(explanation.leaderless_s)
+    return f"none, for {since}" if since else "none"

@@ -17,7 +17,7 @@ from pgctl.model.members.member import State
 from pgctl.model.overview import expectations
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.stored import membership
-from pgctl.model.values import addresses, json_values
+from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count
@@ -166,10 +166,9 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
         if is_up and cluster.config is not None:
             return
         (explanation,) = member_operations.explain(context, member)
-        last_job = json_values.fields(explanation.get("job"))
-        is_bootstrap = last_job.get("name") == "bootstrap"
-        if last_job.get("ended") and not last_job.get("ok"):
-            error = Failure.parse(str(last_job.get("progress")))
+        is_bootstrap = explanation.job is not None and explanation.job.name == "bootstrap"
+        if explanation.failed_job:
+            error = Failure.parse(explanation.failed_job.progress)
             failure = str(error)
             if saw_bootstrap and is_bootstrap:
                 hint = f"{error.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()

@@ -6,9 +6,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pgctl
-from pgctl.agent.api import status
+from pgctl.agent.api import explain as api_explain
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.cli.views import explain
+from pgctl.model.documents import explanation_document
 from pgctl.model.server.error_messages import OPTIONAL_TASKS
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import Postponed, ServerError
@@ -37,7 +38,8 @@ class Timed(SteppedTasks):
 
     def explained(self):
         snapshot = replace(snapshots.snapshot(snapshots.primary(), snapshots.cluster()), tasks=self.states)
-        lines = explain.in_full(status.explain(snapshot, self._clock.now()), earlier=True)
+        body = explanation_document.write(api_explain.explain(snapshot, self._clock.now()))
+        lines = explain.in_full(explain.Answer.of(body), earlier=True)
         return " ".join(lines[lines.index("  Tasks:") + 1].split())
 
 

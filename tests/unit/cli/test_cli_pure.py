@@ -12,6 +12,7 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
+from pgctl.model.documents import explanation_document
 from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.overview import pictures
@@ -281,7 +282,7 @@ def test_progress_of_a_copy() -> None:
         (status(state="stopped"), {"last_failure": "no space left"}, RequestOutcome.FAILED),
         (status(state="running", postmaster_start_time="2"), {"job": {"name": "clone", "ended": True}}, RequestOutcome.DONE),
     ]
-    assert [reinit.compare(reinit.Before(before), now, told)[0] for now, told, _ in looks] == [
+    assert [reinit.compare(reinit.Before(before), now, explanation_document.read(told))[0] for now, told, _ in looks] == [
         wanted for *_, wanted in looks
     ]
 

@@ -1,6 +1,6 @@
 """`pgctl reinit`: replace a member's data by a new clone."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -13,15 +13,16 @@ from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.members.member import Member, State, nothing, state_phrase
+from pgctl.model.event_history.events import Event
+from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.forecast import of_reinit, reinit_step
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server import clone_plan
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_streaming
-from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
@@ -48,7 +49,7 @@ class Before(NamedTuple):
     """A member before the request: its status, and the event of its last reinitialization."""
 
     status: PeerStatus
-    attempt: Mapping[str, object] = nothing()
+    attempt: Event | None = None
 
 
 @dataclass(frozen=True)
@@ -194,11 +195,10 @@ def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str
     }
 
 
-def _last_attempt(explanation: Mapping[str, object]) -> Mapping[str, object]:
-    """Returns the member's event of its last reinitialization, or an empty one."""
-    events = json_values.rows(explanation.get("deeds"))
-    attempts = [event for event in events if "reinitialize" in (event.get("what"), event.get("request"))]
-    return attempts[-1] if attempts else {}
+def _last_attempt(explanation: Explanation) -> Event | None:
+    """Returns the member's event of its last reinitialization, or of a request for one that was not carried out."""
+    attempts = [event for event in explanation.recent_events if "reinitialize" in (event.what, event.request)]
+    return attempts[-1] if attempts else None
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
@@ -230,20 +230,21 @@ def _only_started(result: MemberResult) -> MemberResult:
     return result.worded(RequestOutcome.DONE, sentence)
 
 
-def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> JobState:
+def compare(before: Before, now: PeerStatus, explanation: Explanation) -> JobState:
     """Returns a member's progress. While the server from before the request runs, nothing has begun."""
     if not now.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     attempt = _last_attempt(explanation)
-    if attempt.get("what") == "cancelled" and attempt != before.attempt:
-        return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
-    if attempt.get("failed") and attempt != before.attempt:  # its server may run again by now, on the former data
-        return RequestOutcome.FAILED, str(explanation.get("last_failure") or attempt["failed"])
-    if explanation.get("withheld"):
-        return RequestOutcome.STARTED, f"waits, because {explanation['withheld']}"
-    failure = str(explanation.get("last_failure") or "")
+    failure = explanation.last_failure
+    if attempt is not None and attempt != before.attempt:
+        if attempt.what == "cancelled":
+            return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
+        if attempt.failed:  # its server may run again by now, on the former data
+            return RequestOutcome.FAILED, failure or attempt.failed
+    if explanation.withheld:
+        return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
     if now.patroni and now.state in restarts.FAILED_STATES:
         return RequestOutcome.FAILED, f"its server {state_phrase(now.state)}"
     if now.patroni and now.state == State.STARTING:  # it says the same while it tries again and again

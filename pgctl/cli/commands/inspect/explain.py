@@ -12,9 +12,11 @@ from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict_view, without_store
+from pgctl.cli.views.explain import Answer
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import Member
 from pgctl.model.overview import agent_advice
+from pgctl.model.reports.explanation import Explanation
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
@@ -38,10 +40,10 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     store_error = reading.store_error
     requests = [ApiCall.to(member, "GET", schema.EXPLAIN) for member in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
-    answers = context.client.call_all(requests, budget=budget)
-    explanations = [read_explanation(answer) for answer in answers]
-    named = any(explanation["name"] in words for explanation in explanations)
-    output = render(explanations, verbose or named, earlier=verbose)
+    results = context.client.call_all(requests, budget=budget)
+    answers = [Answer.of(document_of(result)) for result in results]
+    named = any(answer.explanation.name in words for answer in answers)
+    output = render(answers, verbose or named, earlier=verbose)
     code = context.print_output(output._replace(pretty=(*_conditions(reading, members if named else ()), *output.pretty)))
     if store_error is not None:
         messages.print_error(store_error.message, detail=store_error.detail, hint=store_error.hint)
@@ -78,8 +80,8 @@ def _conditions(reading: Reading, named: Sequence[Member]) -> list[str]:
     return [verdict.headline, *verdict_view.fixes(found), ""] if found else []
 
 
-def read_explanation(answer: CallResult) -> Mapping[str, object]:
-    """Parses a member's explanation. If the member gave none, the result has a `problem` and no `rule`."""
+def document_of(answer: CallResult) -> Mapping[str, object]:
+    """Returns what `--format json` prints for a member. Without an explanation it has a `problem` and no `rule`."""
     name = answer.call.name
     if answer.response is None:
         return {"name": name, "problem": answer.problem if answer.call.api_url else member_operations.NO_ADDRESS}
@@ -99,34 +101,34 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
     return {"name": name, "problem": f"answered {answer.response.status}{why}"}
 
 
-def render(explanations: Sequence[Mapping[str, object]], in_full: bool, *, earlier: bool = False) -> CommandOutput:
+def render(answers: Sequence[Answer], in_full: bool, *, earlier: bool = False) -> CommandOutput:
     """Returns the summary of the cluster, then a line or the whole explanation for each member.
 
     `earlier` adds the tasks, and the rules that did not apply.
     """
+    explanations = [answer.explanation for answer in answers]
     rows = tuple(_row(explanation) for explanation in explanations)
-    pretty: list[Table | str] = list(explain_view.summary(explanations))
+    pretty: list[Table | str] = list(explain_view.summary(answers))
     if in_full:
-        pretty += [line for explanation in explanations for line in explain_view.in_full(explanation, earlier=earlier)]
+        pretty += [line for answer in answers for line in explain_view.in_full(answer, earlier=earlier)]
     else:
         reasons = map(explain_view.reason, explanations)
         cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))
         pretty.append(Table(_SHORT_COLUMNS, cells, narrow=Narrow(prose=3)))
-        pretty += [line for explanation in explanations for line in explain_view.notes(explanation)]
-    unheard = [str(explanation["name"]) for explanation in explanations if "rule" not in explanation]
+        pretty += [f"{each.name}: {line}" for each in explanations for line in explain_view.notes(each)]
+    unheard = [answer.explanation.name for answer in answers if not answer.is_explained]
     missing = (f"no explanation from {', '.join(unheard)}",) if unheard else ()
     code = ExitCode.FAILED if unheard else ExitCode.DONE
-    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), list(explanations), missing, code)
+    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), [answer.document for answer in answers], missing, code)
 
 
-def _row(explanation: Mapping[str, object]) -> tuple[str, ...]:
-    text = explain_view.text
+def _row(explanation: Explanation) -> tuple[str, ...]:
     return (
-        str(explanation["name"]),
-        text(explanation, "role"),
-        text(explanation, "rule"),
-        text(explanation, "sentence") or text(explanation, "problem"),
-        text(explanation, "reason"),
-        explain_view.duration(explanation, "since_s", compact=True),
-        explain_view.listed(explanation, "facts"),
+        explanation.name,
+        explanation.role,
+        explanation.rule or "",
+        explanation.sentence or explanation.problem,
+        explanation.reason,
+        explain_view.duration(explanation.since_s, compact=True),
+        ", ".join(explanation.facts),
     )

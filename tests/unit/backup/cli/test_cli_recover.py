@@ -9,8 +9,9 @@ from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.member_operations import RequestOutcome
-from pgctl.model.documents import report_document
+from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.reports.explanation import NO_EXPLANATION
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.model.stored.sync import SyncState
@@ -23,7 +24,8 @@ TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
 def said(state="running", restored_to="", **explanation):
     body = {"state": state, "pgctl": {"restored_to": restored_to} if restored_to else {}}
-    return follow.read(PeerStatus("b", True, state=state, report=report_document.read(body)), explanation, TO)
+    status = PeerStatus("b", True, state=state, report=report_document.read(body))
+    return follow.read(status, explanation_document.read(explanation), TO)
 
 
 def test_how_far_it_is():
@@ -35,17 +37,17 @@ def test_how_far_it_is():
 
 def test_why_it_failed():
     assert said("start failed", TO.isoformat(), last_failure="no WAL") == (RequestOutcome.FAILED, "no WAL")
-    deeds = [{"what": "recover", "failed": "no room"}, {"what": "clone"}]
+    deeds = [{"what": "recover", "at": "1", "failed": "no room"}, {"what": "clone", "at": "2"}]
     assert said(deeds=deeds) == (RequestOutcome.FAILED, "no room")
     assert "cut short" in said()[1]
     assert said("restored", "2026-12-17T14:05:00+00:00")[0] is RequestOutcome.FAILED
-    assert follow.read(PeerStatus("b", False, problem="gone"), {}, TO)[0] is RequestOutcome.UNKNOWN
+    assert follow.read(PeerStatus("b", False, problem="gone"), NO_EXPLANATION, TO)[0] is RequestOutcome.UNKNOWN
 
 
 def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
     status = PeerStatus("b", True, state="restored", report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
     explanation = {"deeds": [{"what": "recover", "at": "2", "failed": "DROP DATABASE had begun"}]}
-    outcomes = [follow.read(status, explanation, TO, before)[0] for before in ("1", "2", None)]
+    outcomes = [follow.read(status, explanation_document.read(explanation), TO, before)[0] for before in ("1", "2", None)]
     assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
 
 

@@ -1,0 +1,31 @@
+"""Writes and reads a member's explanation as the body of `/explain`. Reading never raises."""
+
+from collections.abc import Mapping
+from functools import cache
+
+from pgctl.model.event_history import events
+from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
+from pgctl.model.values.json_codec import Codec, Form
+
+_KEYS = {"dcs_problem": "cut", "recent_events": "deeds"}
+"""The key of each field that is not published under its name."""
+_EVENTS = Form(events.read_list, lambda recent: [events.to_mapping(event) for event in recent])
+
+
+def write(explanation: Explanation) -> dict[str, object]:
+    fields = _form().write(explanation)
+    return {_KEYS.get(name, name): value for name, value in fields.items() if name != "answered"}
+
+
+def read(body: Mapping[str, object]) -> Explanation:
+    """Returns the explanation in a body of any release of pgctl, or what fits in the status that Patroni sends instead."""
+    if not body:
+        return NO_EXPLANATION
+    fields = {name: body.get(_KEYS.get(name, name)) for name in Explanation._fields}
+    explanation: Explanation = _form().read(fields | {"answered": True})
+    return explanation
+
+
+@cache
+def _form() -> Form:
+    return Codec({tuple[events.Event, ...]: _EVENTS}).form(Explanation)
