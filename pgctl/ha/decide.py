@@ -120,7 +120,7 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
         waits.append(host_loss_confirmed_in)
     if (failover_quicker_in := crash_recovery.failover_quicker_in(view)) is not None:
-        waits.append(failover_quicker_in or crash_recovery.BRIEF)
+        waits.append(failover_quicker_in or crash_recovery.FAILOVER_DURATION)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):

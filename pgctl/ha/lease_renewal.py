@@ -16,7 +16,7 @@ from typing import Any
 from pgctl.ha.types.effects import Answer, EffectOutcome, RenewLease, Request
 from pgctl.primitives.units import Instant, Seconds
 
-SHORTEST = 0.25
+MIN_INTERVAL = 0.25
 
 RenewalLoop = Generator[Request[Any], Any, None]
 
@@ -57,15 +57,15 @@ def renew_lease() -> RenewalLoop:
     pulse: LeaseStatus = yield Wait(0.0)
     while True:
         if loop_stuck(pulse):
-            pulse = yield Wait(soon(pulse.ttl))
+            pulse = yield Wait(retry_interval(pulse.ttl))
             continue
         asked = pulse.now
         answer: Answer = yield RenewLease(pulse.ttl)
         if answer.outcome is EffectOutcome.UNKNOWN:
             pulse = yield Wait(0.0)
-            pulse = yield Wait(max(0.0, asked + soon(pulse.duration) - pulse.now))
+            pulse = yield Wait(max(0.0, asked + retry_interval(pulse.duration) - pulse.now))
         else:
-            pulse = yield Wait(pause(pulse))
+            pulse = yield Wait(renewal_interval(pulse))
 
 
 def loop_stuck(pulse: LeaseStatus) -> bool:
@@ -73,11 +73,11 @@ def loop_stuck(pulse: LeaseStatus) -> bool:
     return pulse.leading and pulse.now - pulse.progress > pulse.ttl
 
 
-def pause(pulse: LeaseStatus) -> float:
+def renewal_interval(pulse: LeaseStatus) -> float:
     """Seconds until the next renewal, after an answer. The cycle replaces a lease that has ended."""
     share = 1 / 4 if not pulse.after_readings else 9 / 20 if pulse.leading else 1 / 2
     # A renewal that is put off until a reading must leave time for two requests, and for a second attempt.
-    return max(SHORTEST, pulse.duration / 4 - pulse.took, pulse.duration * share - 4 * pulse.took)
+    return max(MIN_INTERVAL, pulse.duration / 4 - pulse.took, pulse.duration * share - 4 * pulse.took)
 
 
 def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
@@ -92,8 +92,8 @@ def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
     return pulse.after_readings and pulse.now - last.now >= least
 
 
-def soon(ttl: float) -> float:
-    return max(SHORTEST, ttl / 16)
+def retry_interval(ttl: float) -> float:
+    return max(MIN_INTERVAL, ttl / 16)
 
 
 def budget(pulse: LeaseStatus, margin: float) -> Seconds:
@@ -101,7 +101,7 @@ def budget(pulse: LeaseStatus, margin: float) -> Seconds:
 
     An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.
     """
-    longest = max(SHORTEST, pulse.duration / 5)
+    longest = max(MIN_INTERVAL, pulse.duration / 5)
     if not pulse.leading or pulse.now >= pulse.deadline:
         return Seconds(longest)
     least = max(margin / 2, min(3 * pulse.took, 0.9 * margin))

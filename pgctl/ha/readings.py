@@ -58,7 +58,7 @@ def _peers(view: View) -> AskPeers | None:
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not membership.is_leading(last)
         may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
-        unheard = not (heard or may_write or failsafe.leader_to_hear(view))
+        unheard = not (heard or may_write or failsafe.leader_to_ask(view))
         if former and unheard:
             grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
             return AskPeers(candidates.electorate(view), frozenset({former}), grace=grace)
@@ -75,10 +75,10 @@ def _peers(view: View) -> AskPeers | None:
     if crash_recovery.failover_quicker_in(view) == 0:
         # Against a short recovery, even the backlog that a standby got since its last cycle counts.
         is_close_call = not crash_recovery.has_much_to_recover(view)
-        return AskPeers(candidates.electorate(view), _not_in_sync(view), current=is_close_call)
+        return AskPeers(candidates.electorate(view), _members_outside_sync(view), current=is_close_call)
     request = view.cluster.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
-        return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
+        return AskPeers(candidates.electorate(view)) if failover_requests.seconds_until_due(view) == 0 else None
     failing = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
     starting = where is Situation.LEAD and server_facts.starting_too_long(view)
     recovering = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
@@ -89,7 +89,7 @@ def _peers(view: View) -> AskPeers | None:
     return None
 
 
-def _not_in_sync(view: ReadView) -> frozenset[str]:
+def _members_outside_sync(view: ReadView) -> frozenset[str]:
     """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited.
 
     In strict mode the next primary needs one of them to confirm its commits.

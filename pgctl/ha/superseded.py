@@ -109,7 +109,7 @@ def objection(view: View, effects: tuple[Request[Answer], ...]) -> str | None:
     return None
 
 
-def without_opening(effects: tuple[Request[Answer], ...]) -> tuple[Request[Answer], ...]:
+def without_opening_for_writes(effects: tuple[Request[Answer], ...]) -> tuple[Request[Answer], ...]:
     """Returns what remains of effects that were held back. An election still ends, so that the cluster has a leader."""
     if not any(isinstance(effect, HoldLease) for effect in effects):
         return ()

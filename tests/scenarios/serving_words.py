@@ -39,7 +39,7 @@ def fails_on(draft, words):
 def gave_way(draft, words):
     words.used |= set(range(len(words.words)))
     times = (datetime.fromtimestamp(WALL - int(ago), UTC).isoformat() for ago in words.words)
-    events = tuple(Event(at, "demotion", "b", rule=serving.GIVES_WAY) for at in times)
+    events = tuple(Event(at, "demotion", "b", rule=serving.FAILOVER_RULE) for at in times)
     draft.cluster = draft.cluster._replace(event_history=EventHistory(events))
 
 

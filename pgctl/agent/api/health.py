@@ -62,7 +62,7 @@ def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, report
 def _results(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> Mapping[str, bool]:
     """The result of each check, by its name."""
     view = snapshot.view
-    serves, wraparound = serving.reported(view) is None, view.server.wraparound
+    serves, wraparound = serving.reported_failure(view) is None, view.server.wraparound
     last_seen = Phase.PRIMARY if snapshot.promoted else view.server.phase
     phase = last_seen if serves and api_status.fresh(snapshot, now) else Phase.HUNG
     role, running = report.role, serves and report.state == State.RUNNING

@@ -163,7 +163,9 @@ def _exhaustion(snapshot: AgentSnapshot) -> list[Sample]:
     return [
         Sample("pgctl_disk_free_ratio", "Free part of the fuller file system of data and pg_wal, 1 if unknown", min(shares)),
         Sample("pgctl_wraparound_age", "Age of the oldest transaction or multixact ID, 0 if unknown", ids.age if ids else 0),
-        Sample("pgctl_probe_failing", "1 if the server runs and does not serve", bool(serving.reported(snapshot.view))),
+        Sample(
+            "pgctl_probe_failing", "1 if the server runs and does not serve", bool(serving.reported_failure(snapshot.view))
+        ),
     ]
 
 

@@ -125,7 +125,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         unmanaged_slots=wanted_slots.unmanaged(view),
         wraparound=server.wraparound,
         probe=_probe(view),
-        wal_end=awaited.own_end(view),
+        wal_end=awaited.reported_wal_end(view),
         senders=None
         if senders is None
         else tuple(Sender(each.application_name, each.state, each.flush_lsn) for each in senders),
@@ -224,7 +224,7 @@ def _disk(view: View) -> dict[str, DiskSpace] | None:
 
 
 def _probe(view: View) -> ProbeTrouble | None:
-    if failure := serving.reported(view):
+    if failure := serving.reported_failure(view):
         return ProbeTrouble(failure.cause, str(failure), round(view.since(failure.since), 3))
     return ProbeTrouble(busy=view.server.probe.busy) if view.server.probe.busy else None
 

@@ -82,7 +82,7 @@ class LeaseRenewer(threading.Thread):
                 self._drive()
             except Exception:
                 log.exception("an unexpected error ended the lease renewal; it starts again")
-                self._stopped.wait(lease_renewal.SHORTEST)
+                self._stopped.wait(lease_renewal.MIN_INTERVAL)
 
     def _drive(self) -> None:
         steps = lease_renewal.renew_lease()

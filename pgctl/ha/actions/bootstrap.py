@@ -26,17 +26,17 @@ def bootstrap(view: ReadView) -> Plan:
     claim = WriteInitialize("", view.cluster.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *reconcile.fence(view, armed=False), job), _bootstrapping(view, True))
+    return Plan((claim, *reconcile.fence(view, armed=False), job), _remember_bootstrap_lock(view, True))
 
 
 def clone_remote(view: ReadView) -> Plan:
     """Takes `initialize`, then clones the remote primary as a standby cluster's first member."""
     plan = data_actions.clone(view)
     claim = WriteInitialize("", view.cluster.revision("initialize"))
-    return replace(plan, effects=(claim, *plan.effects), memory=_bootstrapping(view, True))
+    return replace(plan, effects=(claim, *plan.effects), memory=_remember_bootstrap_lock(view, True))
 
 
-def _bootstrapping(view: View, holds_lock: bool) -> Memory:
+def _remember_bootstrap_lock(view: View, holds_lock: bool) -> Memory:
     return view.memory.put(view.recall(Creation)._replace(bootstrapping=holds_lock))
 
 
@@ -48,7 +48,12 @@ def _bootstrap_postgresql(view: View) -> dict[str, object]:
 def drop_bootstrap_lock(view: ReadView) -> Plan:
     """After a bootstrap that failed, or whose member is gone: lets any member try again."""
     dropped = DeleteInitialize(view.cluster.revision("initialize"))
-    return Plan((dropped,), _bootstrapping(view, False), wake_in=lead_actions.SOON, reason=view.recall(Retries).last_failure)
+    return Plan(
+        (dropped,),
+        _remember_bootstrap_lock(view, False),
+        wake_in=lead_actions.SOON,
+        reason=view.recall(Retries).last_failure,
+    )
 
 
 def wait_for_source(view: ReadView) -> Plan:

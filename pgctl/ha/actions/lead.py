@@ -45,7 +45,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 SOON = 0.5
 """Seconds until the next cycle while the agent waits for something that sends no event."""
-FETCHED = 0.1
+WHILE_WRITES_WAIT = 0.1
 """The same while writes wait for WAL from another standby."""
 
 
@@ -78,7 +78,7 @@ def acquire_lock(view: ReadView) -> Plan:
 
     This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
     """
-    held = HoldLease(reconcile.guard(view), writable=view.server.phase is Phase.PRIMARY)
+    held = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
     return Plan((held,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
 
 
@@ -112,8 +112,10 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     arranged: reconcile.Effects = (SetSlots(ahead),) if ahead != SlotPlan() else ()
     memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
     if view.settings.synchronous:
-        return reconcile.add(sync_actions.take_over_with_sync(view, HoldLease(reconcile.guard(view)), memory), *arranged)
-    held = (HoldLease(reconcile.guard(view)), *reconcile.close_replaced_request(view))
+        return reconcile.add(
+            sync_actions.take_over_with_sync(view, HoldLease(reconcile.election_revisions(view)), memory), *arranged
+        )
+    held = (HoldLease(reconcile.election_revisions(view)), *reconcile.close_replaced_request(view))
     return Plan((*held, *timeline_claim.claim_and_promote(view), *arranged), memory)
 
 
@@ -154,7 +156,7 @@ def close_failover_request(view: ReadView) -> Plan:
 def lead(view: ReadView) -> Plan:
     """All is well: reconciliation, and another cycle when a scheduled request is due."""
     plan = reconcile.leading(view)
-    return replace(plan, wake_in=min(filter(None, (failover_requests.wait_for(view), plan.wake_in)), default=None))
+    return replace(plan, wake_in=min(filter(None, (failover_requests.seconds_until_due(view), plan.wake_in)), default=None))
 
 
 def lead_soon(view: ReadView) -> Plan:
@@ -294,7 +296,9 @@ def end_recovery(view: ReadView) -> Plan:
     assert view.server.postmaster is not None
     cancelled = (CancelJob("another member can take over"),) if view.running is not None else ()
     return Plan(
-        (*cancelled, KillServer(view.server.postmaster)), wake_in=FETCHED, reason=giving_way.why_give_way(view) or ""
+        (*cancelled, KillServer(view.server.postmaster)),
+        wake_in=WHILE_WRITES_WAIT,
+        reason=giving_way.why_give_way(view) or "",
     )
 
 
@@ -369,7 +373,7 @@ def fetch_wal(view: ReadView) -> Plan:
         *reconcile.publish(view),
     )
     missing = show_bytes(lsns.lag(source.position, view.server.lsn or Lsn(0)))
-    wake_in = FETCHED if view.since(since) < view.settings.failover_catchup_timeout else SOON
+    wake_in = WHILE_WRITES_WAIT if view.since(since) < view.settings.failover_catchup_timeout else SOON
     return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
 
 

@@ -84,7 +84,7 @@ def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one, or `again`."""
     if was_read(view):  # not in a job's configuration, as a job may replace the data
         wanted = replace(wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.to_keep(view))
-    written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
+    written = view.memory.conf == wanted and not again and not _may_need_other_password(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
     return () if written or recovers or down or (wanted.standby and _opens_as_primary(view)) else (WriteConf(wanted),)
@@ -96,7 +96,7 @@ def _opens_as_primary(view: View) -> bool:
     return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
 
-def _may_be_shut_out(view: View, wanted: ServerConfig) -> bool:
+def _may_need_other_password(view: View, wanted: ServerConfig) -> bool:
     """Whether the upstream may accept only the other of two passwords by now. Not asked in a race, as it takes time."""
     led = was_read(view) and view.cluster.leader is not None
     return view.host.two_passwords and wanted.standby and led and view.server.replication_state != "streaming"
@@ -152,13 +152,17 @@ def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
 
 def unchanged(view: View, server: ServerState) -> bool:
     """Whether a cycle with this server would do no more than the last one. `view` is that one's, with the memory it left."""
-    if not was_read(view) or slow.suspected(view, server) or _standing(server) != _standing(view.server):
+    if (
+        not was_read(view)
+        or slow.suspected(view, server)
+        or _state_without_positions(server) != _state_without_positions(view.server)
+    ):
         return False
     keeping = next_step.choose(replace(view, server=server))
     return keeping.write is None and not keeping.pending
 
 
-def _standing(server: ServerState) -> tuple[object, ...]:
+def _state_without_positions(server: ServerState) -> tuple[object, ...]:
     """All that a leader acts upon, except positions."""
     senders = {(sender.application_name, sender.client_addr, sender.state) for sender in server.senders}
     return (server.phase, server.postmaster, server.timeline, server.checkpoint_timeline, server.sync_names,
@@ -282,6 +286,6 @@ def add(plan: Plan, *effects: Request[Answer], **changes: object) -> Plan:
     return replace(plan, effects=(*plan.effects, *effects), **changes)  # type: ignore[arg-type]
 
 
-def guard(view: ReadView) -> dict[str, Revision]:
+def election_revisions(view: ReadView) -> dict[str, Revision]:
     """The keys that decide a race, with the revisions that this view had."""
     return {key: view.cluster.revision(key) for key in ("sync", "failover", "config", "initialize", "failsafe")}

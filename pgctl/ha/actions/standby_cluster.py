@@ -32,20 +32,20 @@ from pgctl.primitives.units import show_duration
 STAND_DOWN_WITHIN = 300.0
 """Seconds for the shutdown of a primary whose cluster becomes a standby cluster. No client waits for writes."""
 
-EAGER = 10.0
+RETRY_QUICKLY_FOR = 10.0
 """Seconds for which an unreachable remote primary is tried every second; after that, once in a loop_wait."""
 
 
 def take_over_standby_cluster(view: ReadView) -> Plan:
     """Acquires the leader lock, and does nothing else."""
-    held = HoldLease(reconcile.guard(view), arm=False)
+    held = HoldLease(reconcile.election_revisions(view), arm=False)
     return Plan((*reconcile.fence(view, armed=False), held, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
     """Shuts down a primary in a standby cluster, so that the remote continues where its WAL ends. Keeps lease and fence."""
     stop = Stop(mode=StopMode.FAST, checkpoint=True, timeout=STAND_DOWN_WITHIN)
-    return Plan((StartJob(stop),), reason=f"to follow {_address(view)}")
+    return Plan((StartJob(stop),), reason=f"to follow {_remote_address(view)}")
 
 
 def stop_superseded(view: View) -> Plan:
@@ -56,7 +56,7 @@ def stop_superseded(view: View) -> Plan:
 
 def keep_closed(view: View, withheld: Plan, objection: str) -> Plan:
     """Waits in the place of a plan that would open the server for writes. The link to the partner wakes the loop."""
-    if kept := superseded.without_opening(withheld.effects):
+    if kept := superseded.without_opening_for_writes(withheld.effects):
         return replace(withheld, effects=kept, wake_in=0.0, reason=objection)
     waiting = replace(view, memory=view.memory._replace(needs_operator=f"it does not accept writes, because {objection}"))
     return replace(reconcile.quiet(waiting), wake_in=1.0, reason=objection)
@@ -82,7 +82,7 @@ def start(view: View) -> Plan:
 def clone_remote(view: View) -> Plan:
     """Removes the data and clones the remote primary again, with the WAL that the base backup needs."""
     conf = replace(upstreams.standby_conf(view), create_replica_methods=("basebackup",))
-    why = _lacks_wal(view) or f"the data here has diverged from {_address(view)}"
+    why = _describe_missing_wal(view) or f"the data here has diverged from {_remote_address(view)}"
     own_wal = divergence.holds_own_wal(view)
     job = Rebuild(source=remote_primary.upstream(view, slot=True), conf=conf, why=why, own_wal=own_wal)
     return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=why)
@@ -90,7 +90,7 @@ def clone_remote(view: View) -> Plan:
 
 def give_up(view: ReadView) -> Plan:
     """Releases the leader lock for a switchover. The server keeps streaming until it gets another upstream."""
-    named = takeover.chosen(view)
+    named = takeover.chosen_candidate(view)
     status = WriteStatus(member_key.status(view))
     given = ReleaseLease(view.cluster.revision("leader"))
     return Plan((status, given), view.memory.put(Handover(named)), wake_in=0.0, reason=f"for {named}")
@@ -102,24 +102,28 @@ def close_failover_request(view: ReadView) -> Plan:
 
 
 def wait_for_server(view: View) -> Plan:
-    return replace(reconcile.quiet(view), wake_in=1.0, reason=_lacks_wal(view) or "", alarm=bool(view.missing_wal))
+    return replace(
+        reconcile.quiet(view), wake_in=1.0, reason=_describe_missing_wal(view) or "", alarm=bool(view.missing_wal)
+    )
 
 
 def wait_for_remote(view: ReadView) -> Plan:
     """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
     for_how_long, plan = view.since(view.recall(Progress).remote_lost_since), keep(view)
-    plan = replace(plan, wake_in=1.0 if for_how_long < EAGER else plan.wake_in)
-    return replace(plan, reason=f"{_address(view)}, for {show_duration(for_how_long)}: {_why_not_streaming(view)}")
+    plan = replace(plan, wake_in=1.0 if for_how_long < RETRY_QUICKLY_FOR else plan.wake_in)
+    return replace(plan, reason=f"{_remote_address(view)}, for {show_duration(for_how_long)}: {_why_not_streaming(view)}")
 
 
-def _lacks_wal(view: View) -> str | None:
-    return f"neither {_address(view)} nor an archive has {view.missing_wal}" if view.missing_wal else None
+def _describe_missing_wal(view: View) -> str | None:
+    return f"neither {_remote_address(view)} nor an archive has {view.missing_wal}" if view.missing_wal else None
 
 
 def _why_not_streaming(view: View) -> str:
     history = view.upstream_history
     if view.missing_wal:
-        return f"{_lacks_wal(view)}, which comes next here: switch over to another member, and reinitialize this one"
+        return (
+            f"{_describe_missing_wal(view)}, which comes next here: switch over to another member, and reinitialize this one"
+        )
     archive = ", WAL comes from the archive" if view.server.replication_state else ""
     if history is None:
         return f"it has not answered{archive}"  # a slow answer may still arrive
@@ -137,18 +141,18 @@ def keep(view: ReadView) -> Plan:
     effects = (
         *reconcile.fence(view, armed=False),
         *reconcile.repair_records(view),
-        *_left_behind(view),
-        *(reconcile.close_fulfilled_request(view) or _taken_back(view)),
+        *_drop_abandoned_timelines(view),
+        *(reconcile.close_fulfilled_request(view) or _close_unanswered_request(view)),
         *reconcile.conf(view, upstreams.standby_conf(view)),
         *reconcile.replication_slots(view, leading=True),
         *reconcile.topology(view),
         *((WriteSync(SyncState(), view.cluster.revision("sync")),) if view.cluster.sync.active else ()),
         *reported,
     )
-    return Plan(effects, memory.put(Handover()), wake_in=failover_requests.wait_for(view) or None)
+    return Plan(effects, memory.put(Handover()), wake_in=failover_requests.seconds_until_due(view) or None)
 
 
-def _left_behind(view: ReadView) -> reconcile.Effects:
+def _drop_abandoned_timelines(view: ReadView) -> reconcile.Effects:
     """`/history` without the timelines that this cluster left when it went back to its remote's.
 
     No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to take over.
@@ -159,7 +163,7 @@ def _left_behind(view: ReadView) -> reconcile.Effects:
     return (WriteHistory(timeline, history, view.settings.max_timelines_history),)
 
 
-def _taken_back(view: ReadView) -> reconcile.Effects:
+def _close_unanswered_request(view: ReadView) -> reconcile.Effects:
     """Closes a request for which this member released the leader lock, if no other member took it."""
     if not failover_requests.handing_over(view):
         return ()
@@ -167,6 +171,6 @@ def _taken_back(view: ReadView) -> reconcile.Effects:
     return failover_requests.close(view, f"{who} did not take over, and {view.me} is the leader again")
 
 
-def _address(view: View) -> str:
+def _remote_address(view: View) -> str:
     found = remote_primary.upstream(view)
     return f"{found.host}:{found.port}" if found else "the archive"

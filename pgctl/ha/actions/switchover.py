@@ -35,7 +35,7 @@ def step_aside(view: ReadView) -> Plan:
     """
     request = view.cluster.failover_request or FailoverRequest()
     back = request.restored_to
-    chosen = takeover.chosen(view)
+    chosen = takeover.chosen_candidate(view)
     stop = replace(stop_for(view, chosen, optional=request.switchover and not back), keep=bool(back))
     sites = {member.site for member in view.cluster.members if member.name in (view.me, chosen)}
     stop = replace(stop, other_site=len(sites) > 1)
@@ -89,13 +89,13 @@ def hand_over(view: ReadView) -> Plan:
 
     Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
     """
-    if not switchover.complete_candidates(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
-        return _offer(view)
+    if not switchover.candidates_with_all_wal(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
+        return _await_last_wal(view)
     effects = (*_publish_wal_end(view), ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan(effects, wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}")
 
 
-def _offer(view: ReadView) -> Plan:
+def _await_last_wal(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
     final, handover = member_key.final_status(view), view.recall(Handover)
     reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsns.show(final.optime)}"

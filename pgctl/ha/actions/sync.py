@@ -34,7 +34,7 @@ def take_over_with_sync(view: ReadView, hold: HoldLease, memory: Memory) -> Plan
     taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
     if not names:
         return Plan((*taken, *timeline_claim.claim_and_promote(view)), memory)
-    return Plan((*taken, *_configured(view, names)), memory, AT_ONCE)
+    return Plan((*taken, *_set_sync_names(view, names)), memory, AT_ONCE)
 
 
 def prepare_promotion(view: ReadView) -> Plan:
@@ -49,7 +49,7 @@ def prepare_promotion(view: ReadView) -> Plan:
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
     wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
-    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle or "")
+    return Plan(_set_sync_names(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle or "")
 
 
 def _promote(view: ReadView) -> Plan:
@@ -65,7 +65,7 @@ def prepare_and_promote(view: ReadView) -> Plan:
     return _promote(view) if ready else prepare_promotion(view)
 
 
-def _configured(view: View, names: str) -> reconcile.Effects:
+def _set_sync_names(view: View, names: str) -> reconcile.Effects:
     """Without an upstream: its host may be lost, and a slot would be made there first."""
     return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
 

@@ -90,7 +90,7 @@ def _why_in_doubt(view: View) -> str | None:
         return "its data is stale, and lacks WAL that it wrote as the leader"
     if not was_read(view) or not view.cluster.synchronous:
         return None  # if the DCS was not read, `_why_impossible_without_dcs` refuses the start of a primary
-    unheard = ", ".join(peer.name for peer in awaited.awaited(view))
+    unheard = ", ".join(peer.name for peer in awaited.members(view))
     return f"its data may be stale, and {unheard} has not reported how much WAL it has" if unheard else None
 
 

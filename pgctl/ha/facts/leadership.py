@@ -37,7 +37,7 @@ def _show_request(view: ReadView) -> str:
         return "no switchover or failover is requested"
     if request.schedule_error:
         return f"the time of the request cannot be read: {request.schedule_error}"
-    left = failover_requests.wait_for(view)
+    left = failover_requests.seconds_until_due(view)
     if left > 0:
         return f"the switchover that is requested is due in {show_duration(left)}"
     what = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
@@ -259,7 +259,7 @@ def promotion_overdue(view: ReadView) -> bool:
     "no member that may have more WAL is still to come up, or its time is over",
 )
 def recovering_member_awaited(view: ReadView) -> bool:
-    return bool(awaited.awaited(view))
+    return bool(awaited.members(view))
 
 
 @fact(

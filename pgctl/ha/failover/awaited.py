@@ -35,7 +35,7 @@ from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
 from pgctl.model.wal import lsns
 
 
-def own_end(view: View) -> WalEnd | None:
+def reported_wal_end(view: View) -> WalEnd | None:
     """How far the server here will get by its own WAL; None if it runs, failed to start, or would be ineligible."""
     server, job = view.server, view.job
     busy = job is not None and not job.ended and not isinstance(job.job, StartStandby | StartPrimary | Restart)
@@ -46,7 +46,7 @@ def own_end(view: View) -> WalEnd | None:
     return server.wal_end or (UNKNOWN_END if server.control is None else None)
 
 
-def awaited(view: ReadView) -> tuple[PeerStatus, ...]:
+def members(view: ReadView) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
     if view.peers is None:
         return ()
@@ -55,7 +55,7 @@ def awaited(view: ReadView) -> tuple[PeerStatus, ...]:
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
-        if _may_have_more(view, peer) and _time_left(view, peer) > 0
+        if _may_have_more_wal(view, peer) and _time_left(view, peer) > 0
         if election.worth_waiting_for(candidates.election_for(view), peer) or _is_wal_donor(view, peer)
     )
 
@@ -68,14 +68,14 @@ def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
     return fetches and election.is_wal_donor(candidates.election_for(view), peer)
 
 
-def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
+def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that member may have WAL that this one must not give up."""
     if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
     if own_data.lost_own_wal(view):
         return _has_newer_data(view, peer)
     if view.cluster.synchronous:
-        return _no_current_member_answers(view) and _unheard_synchronous(view, peer)
+        return _no_current_member_answers(view) and _is_sync_standby_without_position(view, peer)
     return not view.leads and peer in candidates.standing(view).awaited
 
 
@@ -85,7 +85,7 @@ def _no_current_member_answers(view: ReadView) -> bool:
     return own_data.may_have_lost_wal(view) and all(peer.lacks(known) for peer in view.peers or ())
 
 
-def _unheard_synchronous(view: ReadView, peer: PeerStatus) -> bool:
+def _is_sync_standby_without_position(view: ReadView, peer: PeerStatus) -> bool:
     """Whether `/sync` names that member, and it has data, but has not reported how much.
 
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
@@ -122,12 +122,12 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
     confirmed = starts and own.lacks(view.cluster.status.slots.get(slot_name(peer.name), 0)) > 0
-    return confirmed or _unheard_synchronous(view, peer)
+    return confirmed or _is_sync_standby_without_position(view, peer)
 
 
 def describe(view: ReadView) -> str:
     """Which members this one waits for, why, and until when."""
-    peers = awaited(view)
+    peers = members(view)
     until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
     ends = (
         f"{peer.name} has not reported yet how much WAL it has"

@@ -28,7 +28,7 @@ from pgctl.primitives.units import show_duration
 
 RIVAL_GRACE = 3.0
 """Seconds that a member with more WAL has to acquire the leader lock, if this one is as good by `/sync`."""
-HEARING_GRACE = 1.0
+NOTICE_GRACE = 1.0
 """Seconds that a reachable member has to notice that the leader is gone. After them its last known position counts."""
 BACKOFF_FIRST_PROBE = 0.6
 """Seconds after which the server has been probed a second time."""
@@ -46,28 +46,28 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     topology = view.cluster.failsafe_members
     urls = dict(topology)
     urls |= {name: member.api_url for name, member in known.items() if member.api_url}
-    passed: set[str] = {name for name, member in known.items() if not _matters(view, member)}
+    passed: set[str] = {name for name, member in known.items() if not _must_be_asked(view, member)}
     if view.me not in topology:
         passed -= set(topology)  # all of them must answer before this member may take over
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in passed)
 
 
-def _matters(view: ReadView, member: Member) -> bool:
+def _must_be_asked(view: ReadView, member: Member) -> bool:
     """Whether to ask this member. An election with voters asks only them, unless the data here is in doubt."""
     request = view.cluster.failover_request
     named = request is not None and request.candidate == member.name
     if (named and request is not None and request.restored_to) or member.name == early_loss.doubted(view):
         return True
-    if failsafe.leader_to_hear(view) is not None:  # this member judges the candidates for that leader
+    if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
     if not view.cluster.synchronous:
-        return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
+        return not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.voters(view)
     in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
     possible = not member.tags.nofailover and (view.cluster.leader is not None or named or in_doubt)
     return view.cluster.sync.lists(member.name) or possible
 
 
-def _may_be_source(view: ReadView, member: Member) -> bool:
+def _may_donate_wal(view: ReadView, member: Member) -> bool:
     """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it.
 
     A server of another major version has none of the cluster's WAL, and would be taken for a primary.
@@ -80,7 +80,7 @@ def _may_be_source(view: ReadView, member: Member) -> bool:
 
 def unaware_members(view: View) -> tuple[str, ...]:
     """Members that answered, but have not probed their server since the leader vanished; none after the grace."""
-    if vacancy.duration(view) > HEARING_GRACE:
+    if vacancy.duration(view) > NOTICE_GRACE:
         return ()
     return tuple(peer.name for peer in view.peers or () if peer.outdated)
 
@@ -90,13 +90,13 @@ def unaware_members(view: View) -> tuple[str, ...]:
 
 def election_for(view: ReadView, request: FailoverRequest | None = None) -> Election:
     """The election on that request, or the automatic one."""
-    return _automatic(view)._replace(request=request)
+    return _automatic_election(view)._replace(request=request)
 
 
 @derived
-def _automatic(view: ReadView) -> Election:
+def _automatic_election(view: ReadView) -> Election:
     stored, former = view.cluster.failover_request, view.recall(Vacancy).former_leader
-    switchover = stored is not None and stored.switchover and failover_requests.wait_for(view) == 0
+    switchover = stored is not None and stored.switchover and failover_requests.seconds_until_due(view) == 0
     fresh = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
     return Election(
         view.cluster,
@@ -128,7 +128,7 @@ def own_status(view: View) -> PeerStatus:
     """This member as a candidate. A promise binds it too if it has only heard of it from another member."""
     return replace(
         own_data.status(view),
-        withdrawn=withdrawn(view) or "",
+        withdrawn=why_withdrawn(view) or "",
         failsafe=failsafe.promised(view),
         knows_failsafe_handover=True,
         unready_slots=logical_slots.unready(view),
@@ -136,9 +136,9 @@ def own_status(view: View) -> PeerStatus:
     )
 
 
-def withdrawn(view: View) -> str | None:
+def why_withdrawn(view: View) -> str | None:
     """Why this member keeps itself out of the election, which only it can know. It publishes that."""
-    if failure := serving.reported(view):
+    if failure := serving.reported_failure(view):
         return f"does not serve: {failure}"
     if crash_recovery.lets_others_lead(view):
         return "released the leader lock a moment ago, as its server did not come up"
@@ -148,7 +148,7 @@ def withdrawn(view: View) -> str | None:
 def own_blocker(view: ReadView) -> Blocker | None:
     """Why this member may not take over in an automatic failover."""
     found = standing(view).blocker
-    if found is None and (wait := backoff(view)) > 0:
+    if found is None and (wait := race_backoff_left(view)) > 0:
         return Blocker(Reason.WITHDRAWN, f"still gets WAL, and waits {show_duration(wait)} more for primary_race_backoff")
     return found
 
@@ -177,7 +177,7 @@ def own_blocker_for_any_data(view: ReadView) -> Blocker | None:
     return election.blocker(election_for(view, FailoverRequest(candidate=view.me)), own_status(view), Assume.ANY_DATA)
 
 
-def backoff(view: ReadView) -> float:
+def race_backoff_left(view: ReadView) -> float:
     """Seconds that an old primary that still sends WAL has left to get its lease back (`primary_race_backoff`).
 
     Only arriving WAL counts, as the connection to a lost host stays open. So a dead primary costs only two probes. A request

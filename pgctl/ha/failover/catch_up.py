@@ -19,10 +19,10 @@ from pgctl.model.server.server_state import Phase
 def source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
     """The member to stream from now, with its server; None if there is none, or the time is over."""
     own = candidates.standing(view)
-    if own.source is None or view.server.phase is not Phase.STANDBY or candidates.backoff(view) > 0:
+    if own.source is None or view.server.phase is not Phase.STANDBY or candidates.race_backoff_left(view) > 0:
         return None
     over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
-    if over and own.blocker is None and own.elected and all(each.name != own.source.name for each in awaited.awaited(view)):
+    if over and own.blocker is None and own.elected and all(each.name != own.source.name for each in awaited.members(view)):
         return None
     member = view.cluster.member(own.source.name)
     upstream = upstreams.upstream_of(view, member, slot=False) if member is not None else None

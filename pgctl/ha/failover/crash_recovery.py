@@ -3,20 +3,20 @@
 A crashed primary that comes back in place loses nothing, and others can only take over what they have received. So it is
 started at once, and others take over when that has not helped:
 
-* it failed to start MAX_STARTS times, or crashed CRASHES times within SPAN: another try would not help;
+* it failed to start MAX_STARTS times, or crashed MAX_CRASHES times within CRASH_WINDOW: another try would not help;
 * it is not up within `primary_start_timeout` (0: do not even try);
-* with synchronous replication it has QUICK seconds at most, unless a failover would do harm;
+* with synchronous replication it has SHORT_START_TIMEOUT seconds at most, unless a failover would do harm;
 * the same limit holds for a clone that is not consistent yet, as after the promotion of a standby cluster whose leader was
   just rewound;
 * with `failover_on_crash`, a standby is ready and would do no harm, and recovery is the slower way. That is clear at once
-  if there is much WAL to replay. Otherwise recovery gets BRIEF seconds, as only a try shows how slow the disk is;
+  if there is much WAL to replay. Otherwise recovery gets FAILOVER_DURATION, as only a try shows how slow the disk is;
 * its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
 
 In each case the leader keeps waiting if no other member can take over. `giving_way` says what counts as harm, and when
 repeated crashes are no reason to move.
 
-A promotion has the same time, but never less than QUICK seconds. It may have much to replay, and a server that is stopped
-begins that again; so it is given up only for a member that could accept writes at once.
+A promotion has the same time, but never less than SHORT_START_TIMEOUT. It may have much to replay, and a server that is
+stopped begins that again; so it is given up only for a member that could accept writes at once.
 """
 
 from typing import NamedTuple
@@ -32,14 +32,14 @@ from pgctl.model.wal import replay
 from pgctl.primitives.units import Instant
 
 MAX_STARTS = 3
-CRASHES, SPAN = 3, 300.0
-QUICK = 10.0
-BRIEF = 0.7
+MAX_CRASHES, CRASH_WINDOW = 3, 300.0
+SHORT_START_TIMEOUT = 10.0
+FAILOVER_DURATION = 0.7
 """Seconds, about as long as a failover takes."""
 MUCH_WAL = 64 * 1024**2
-"""Bytes since the last checkpoint, which no server replays and writes out within BRIEF seconds."""
+"""Bytes since the last checkpoint, which no server replays and writes out within FAILOVER_DURATION seconds."""
 _SLIGHT_BACKLOG = 1024**2
-DEFAULT = Settings().primary_start_timeout
+DEFAULT_START_TIMEOUT = Settings().primary_start_timeout
 """For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
 """Seconds that others have to acquire the leader lock that this member released, before it may acquire it again."""
@@ -76,7 +76,7 @@ def observe(view: View) -> Downtime:
         return last._replace(primary_up=up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
     job = view.job
     deliberate = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
-    crashes = tuple(at for at in last.crashes if view.now - at <= SPAN)
+    crashes = tuple(at for at in last.crashes if view.now - at <= CRASH_WINDOW)
     if last.primary_up and not deliberate and not unpromoted:
         crashes = (*crashes, view.now)
     if last.since is None:
@@ -86,20 +86,20 @@ def observe(view: View) -> Downtime:
     return last._replace(primary_up=False, since=view.began(last.since), crashes=crashes)
 
 
-def allowance(view: View) -> float:
+def start_timeout(view: View) -> float:
     """Seconds that the server has to come up."""
     limit = view.settings.primary_start_timeout
     if view.server.phase is Phase.STANDBY:
-        return max(QUICK, limit or DEFAULT)
+        return max(SHORT_START_TIMEOUT, limit or DEFAULT_START_TIMEOUT)
     control = view.server.control
     copied = view.server.standby_signal and control is not None and control.incomplete
-    return min(limit, QUICK) if view.settings.synchronous or copied else limit
+    return min(limit, SHORT_START_TIMEOUT) if view.settings.synchronous or copied else limit
 
 
 def overdue(view: View) -> bool:
     """Whether the server should be up by now."""
     since = view.recall(Downtime).since
-    return since is not None and view.now - since >= allowance(view)
+    return since is not None and view.now - since >= start_timeout(view)
 
 
 def failover_quicker_in(view: View) -> float | None:
@@ -109,7 +109,7 @@ def failover_quicker_in(view: View) -> float | None:
     is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not server.to_recover
     if not (view.settings.failover_on_crash and view.settings.synchronous and view.leads and is_recovering):
         return None
-    return 0.0 if has_much_to_recover(view) else max(0.0, BRIEF - view.since(downtime.since))
+    return 0.0 if has_much_to_recover(view) else max(0.0, FAILOVER_DURATION - view.since(downtime.since))
 
 
 def has_much_to_recover(view: View) -> bool:

@@ -30,7 +30,7 @@ def observe(view: View) -> DueRequest:
     last = view.recall(DueRequest)
     if not was_read(view):
         return last
-    if view.cluster.failover_request is None or wait_for(view) > 0:
+    if view.cluster.failover_request is None or seconds_until_due(view) > 0:
         return DueRequest()
     revision = view.cluster.revision("failover")
     return last if last.since is not None and last.revision == revision else DueRequest(revision, view.now)
@@ -52,7 +52,7 @@ def close(view: ReadView, reason: str = "") -> tuple[CloseFailoverRequest, ...]:
     return () if request is None else (CloseFailoverRequest(request, view.cluster.revision("failover"), reason),)
 
 
-def wait_for(view: ReadView) -> float:
+def seconds_until_due(view: ReadView) -> float:
     """Seconds until the open request is due; 0 when it is due or carries no time."""
     request = view.cluster.failover_request
     at = request.scheduled_at if request is not None else None
@@ -61,14 +61,14 @@ def wait_for(view: ReadView) -> float:
 
 def due(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    return request is not None and not request.schedule_error and wait_for(view) == 0
+    return request is not None and not request.schedule_error and seconds_until_due(view) == 0
 
 
 def handover_near(view: View) -> bool:
     """Whether another leader is to hand over within a loop: it will ask for this server's position."""
     if not was_read(view) or view.cluster.failover_request is None:
         return False
-    return view.another_leads and wait_for(view) <= view.settings.loop_wait
+    return view.another_leads and seconds_until_due(view) <= view.settings.loop_wait
 
 
 def fulfilled(view: ReadView) -> bool:

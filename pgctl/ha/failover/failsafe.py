@@ -22,9 +22,10 @@ cannot be reached, the same promise is asked of every party that could take the 
   no attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does
   not act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a
   boot, when the file proves nothing, the member does not acquire the leader lock for a ttl. It need not wait when the last
-  holder of the key that this agent has seen answers that it is no longer the leader (`gave_up`): what was promised to others
-  had ended before that one could take the key, its own term is over, and every later leader has asked this agent since it
-  started. A leader that hands over gives that answer even if its agent is ending (`agent.exit_switchover`).
+  holder of the key that this agent has seen answers that it is no longer the leader (`former_leader_gave_up`): what was
+  promised to others had ended before that one could take the key, its own term is over, and every later leader has asked
+  this agent since it started. A leader that hands over gives that answer even if its agent is ending
+  (`agent.exit_switchover`).
 * What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and that
   is the new deadline. One refusal, one unreachable member, one reply that comes too late: the deadline stays. Replies that
   are lost cost a member up to a ttl of waiting, and nothing else.
@@ -61,7 +62,7 @@ from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
 from pgctl.primitives.units import Instant
 
-DUE = 2 / 3
+ASK_BELOW_TTL_SHARE = 2 / 3
 """Of the ttl: with less than this left of the lease the members are asked."""
 _ANSWERS_WITHIN = 2.0
 """Seconds within which a leader that has released the leader lock says so."""
@@ -113,7 +114,7 @@ def due(view: View, lease_left: float) -> bool:
     settings = view.settings
     if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
         return lease_left > 0
-    below = max(DUE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
+    below = max(ASK_BELOW_TTL_SHARE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
     return 0 < lease_left < below
 
 
@@ -123,17 +124,17 @@ def usable(view: View) -> bool:
     """
     if remote_primary.standby_cluster(view) is not None:
         return False
-    return view.settings.failsafe_mode and view.recall(Topology).stored is not None and view.me in _asked(view)
+    return view.settings.failsafe_mode and view.recall(Topology).stored is not None and view.me in _possibly_listed(view)
 
 
-def _asked(view: View) -> dict[str, str]:
+def _possibly_listed(view: View) -> dict[str, str]:
     written = view.recall(Topology)
     return {**(written.stored or {}), **written.tried}
 
 
 def members_to_ask(view: View) -> AskMembers:
     """Returns the request that asks all other members for their promise."""
-    others = tuple((name, url) for name, url in sorted(_asked(view).items()) if name != view.me)
+    others = tuple((name, url) for name, url in sorted(_possibly_listed(view).items()) if name != view.me)
     host = view.host
     return AskMembers(others, Ping(host.name, host.conn_url, host.api_url, wanted_slots.positions(view), view.settings.ttl))
 
@@ -189,7 +190,7 @@ def just_released(view: View) -> bool:
     return promise is not None and promise.released and view.since(promise.until) < view.settings.ttl
 
 
-def leader_to_hear(view: ReadView) -> str | None:
+def leader_to_ask(view: ReadView) -> str | None:
     """Returns the leader in failsafe mode if it may have to hand over. Only its answer can then end the promise."""
     promise = view.promise
     if promise is None or promise.ping is None or view.cluster.leader is not None:
@@ -207,7 +208,7 @@ def promised_leader(view: View) -> PeerStatus | None:
 def promise_left(view: View) -> float:
     """Seconds for which this member has promised not to take over, or may have before it started."""
     promise = view.promise
-    if promise is None or (promise.ping is None and gave_up(view)):
+    if promise is None or (promise.ping is None and former_leader_gave_up(view)):
         return 0.0
     return max(0.0, promise.end(view.settings) - view.now)
 
@@ -218,7 +219,7 @@ def release_expected(view: View) -> bool:
     return has_booted and vacancy.duration(view) < _ANSWERS_WITHIN
 
 
-def gave_up(view: View) -> bool:
+def former_leader_gave_up(view: View) -> bool:
     """Whether the last leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
     return former is not None and former.has_probed and not former.primary and not former.failsafe

@@ -100,7 +100,7 @@ def request_to_write(view: ReadView) -> FailoverRequest | None:
     if request is None or request.candidate:
         return None
     if request.site is not None:
-        named = sites.with_candidate(_as_led(view), request, _statuses(view))
+        named = sites.with_candidate(_cluster_with_failsafe_leader(view), request, _statuses(view))
         return named if named.candidate else None
     eligible = _eligible(view, request)
     best = next((name for name in eligible if view.cluster.sync.lists(name)), None) or next(iter(eligible), None)
@@ -122,7 +122,9 @@ def refusal(view: ReadView) -> str | None:
     if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible(view, request):
         return None
     statuses = _statuses(view)
-    reasons = election.explain(election.of_answers(_as_led(view), statuses, request), statuses.values())
+    reasons = election.explain(
+        election.of_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values()
+    )
     return f"no candidate is eligible: {'; '.join(reasons) or 'none answers'}"
 
 
@@ -188,10 +190,12 @@ def _leader_report(view: ReadView) -> HandoverReport:
 
 def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     statuses = _statuses(view)
-    return election.eligible(election.of_answers(_as_led(view), statuses, request), statuses.values(), assume)
+    return election.eligible(
+        election.of_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values(), assume
+    )
 
 
-def _as_led(view: ReadView) -> Cluster:
+def _cluster_with_failsafe_leader(view: ReadView) -> Cluster:
     leader = failsafe.promised_leader(view)
     assert leader is not None
     return election.led_by(view.cluster, leader.name)

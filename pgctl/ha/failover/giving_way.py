@@ -1,7 +1,7 @@
 """Decides whether a leader whose server is not up lets another member take over. Pure. `crash_recovery` has the limits."""
 
 from pgctl.ha.failover import crash_recovery, takeover
-from pgctl.ha.failover.crash_recovery import CRASHES, MAX_STARTS, Downtime
+from pgctl.ha.failover.crash_recovery import MAX_CRASHES, MAX_STARTS, Downtime
 from pgctl.ha.failover.last_primary import LastPrimary
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
@@ -33,7 +33,7 @@ def failover_is_better(view: ReadView) -> bool:
 
 def recovery_overdue(view: ReadView) -> bool:
     """Returns whether the server should be up by now."""
-    return crash_recovery.overdue(view) and view.since(view.recall(Downtime).since) >= _allowance(view)
+    return crash_recovery.overdue(view) and view.since(view.recall(Downtime).since) >= _start_timeout(view)
 
 
 def why_give_way(view: ReadView) -> str | None:
@@ -42,10 +42,10 @@ def why_give_way(view: ReadView) -> str | None:
     crashes = downtime.crashes
     if retries.start_failures >= MAX_STARTS:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
-    if len(crashes) >= CRASHES and not _sits_out_crashes(view):
+    if len(crashes) >= MAX_CRASHES and not _should_stay_despite_crashes(view):
         return f"it crashed {len(crashes)} times within {show_duration(view.now - crashes[0])}"
     if recovery_overdue(view):
-        return f"it is not up within {show_duration(_allowance(view))}"
+        return f"it is not up within {show_duration(_start_timeout(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:
@@ -55,12 +55,12 @@ def why_give_way(view: ReadView) -> str | None:
     return f"it {own_data.assessment(view).evidence}" if own_data.lost_own_wal(view) else "it lacks WAL of the last primary"
 
 
-def _allowance(view: ReadView) -> float:
+def _start_timeout(view: ReadView) -> float:
     """Returns the seconds that the server has to come up. A crash recovery is not cut short for a harmful failover."""
     is_recovering = view.recall(Downtime).needs_recovery and view.server.phase is Phase.STARTING
     if is_recovering and _failover_does_harm(view):
         return view.settings.primary_start_timeout
-    return crash_recovery.allowance(view)
+    return crash_recovery.start_timeout(view)
 
 
 def _winner(view: ReadView) -> PeerStatus | None:
@@ -112,7 +112,7 @@ def _crashes_follow_primary(view: ReadView) -> bool:
     return bool(elsewhere) and view.recall(BackendCrashes).times > 0
 
 
-def _sits_out_crashes(view: ReadView) -> bool:
+def _should_stay_despite_crashes(view: ReadView) -> bool:
     """Returns whether a query may be what crashes the server again and again, and a failover is no way out.
 
     Without synchronous replication any failover may lose commits, and the operator has accepted that.

@@ -22,13 +22,13 @@ from pgctl.primitives.units import Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"
 """In the request, and so in the event history."""
-ELIGIBLE_FOR = 10
+ELIGIBLE_FOR_TTLS = 10
 """How many `ttl` the member must have been eligible without a break."""
-MOST_BEHIND = 1024 * 1024
+MAX_REPLAY_LAG = 1024 * 1024
 """Bytes of WAL that it may have yet to replay."""
-MOST_A_DAY = 3
+MAX_ATTEMPTS_A_DAY = 3
 _DAY = 86400.0
-_ON_REQUEST = "race.40"
+_REQUESTED_TAKEOVER_RULE = "race.40"
 """The rule by which a member takes over when a request names it."""
 
 
@@ -60,7 +60,7 @@ def blocker(view: ReadView, member: Member) -> Blocker | None:
         return found
     senders = own_data.status(view).senders_to(member.name)
     behind = lag(view.server.lsn or Lsn(0), max((each.replay_lsn or Lsn(0) for each in senders), default=Lsn(0)))
-    return Blocker(Reason.LAG, f"has {show_bytes(behind)} to replay") if behind > MOST_BEHIND else None
+    return Blocker(Reason.LAG, f"has {show_bytes(behind)} to replay") if behind > MAX_REPLAY_LAG else None
 
 
 def observe(view: View) -> Preferred:
@@ -80,19 +80,23 @@ def why_not_now(view: ReadView) -> str | None:
     if since is None:
         found = blocker(view, member)
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
-    waited, needed = view.now - since, ELIGIBLE_FOR * view.settings.ttl
+    waited, needed = view.now - since, ELIGIBLE_FOR_TTLS * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been eligible for {show_duration(waited)}, of {show_duration(needed)} to wait"
     if view.cluster.failover_request is not None:
         return "another request is open"
     if view.cluster.upgrade.keeper:
         return f"the cluster could not roll back to PostgreSQL {view.cluster.upgrade.former} then"
-    if _chosen(view):
+    if _chosen_by_operator(view):
         return f"an operator has chosen {view.me}"
-    return f"it was tried {MOST_A_DAY} times within a day" if _tries(view) >= MOST_A_DAY else None
+    return (
+        f"it was tried {MAX_ATTEMPTS_A_DAY} times within a day"
+        if _attempts_within_a_day(view) >= MAX_ATTEMPTS_A_DAY
+        else None
+    )
 
 
-def _chosen(view: ReadView) -> bool:
+def _chosen_by_operator(view: ReadView) -> bool:
     """Whether an operator has requested the last switchover to this member. That request wins."""
     events = view.cluster.event_history.events
     last = next(
@@ -105,10 +109,10 @@ def _chosen(view: ReadView) -> bool:
     )
     if last is None or last.what != EventKind.SWITCHOVER or last.by == REQUESTED_BY:
         return False
-    return last.target == view.me and last.rule == _ON_REQUEST
+    return last.target == view.me and last.rule == _REQUESTED_TAKEOVER_RULE
 
 
-def _tries(view: ReadView) -> int:
+def _attempts_within_a_day(view: ReadView) -> int:
     """How many switchovers the tag has requested within a day, fulfilled or not."""
     events = view.cluster.event_history.events
     mine = [

@@ -19,11 +19,11 @@ from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
-GIVES_WAY = "lead.25"
+FAILOVER_RULE = "lead.25"
 """The rule by which a leader whose server does not serve releases the leader lock."""
-MOST_FAILOVERS, SPAN = 2, 3600.0
+MAX_FAILOVERS, RECENT_WINDOW = 2, 3600.0
 """So many failovers by that rule within so many seconds. Within them a restart is tried first only once, too."""
-STALLED = 2.0
+WRITE_STALLED_AFTER = 2.0
 """Seconds after which a write that has not ended is the likely reason for whatever else hangs."""
 
 
@@ -59,10 +59,10 @@ def failure(view: View) -> FailedProbe | None:
         return None
     waiting = None if known.waiting_since is None else FailedProbe(Cause.DISK, known.waiting_since)
     disk = min(filter(None, (probe.write, waiting)), key=lambda each: each.since, default=None)
-    if disk is not None and view.since(since := max(disk.since, known.moved_at)) >= STALLED:
+    if disk is not None and view.since(since := max(disk.since, known.moved_at)) >= WRITE_STALLED_AFTER:
         return disk._replace(since=since)
     # No login is tried while a write hangs, so the last one says nothing of the present.
-    login = probe.login if probe.write is None or view.since(probe.write.since) < STALLED else None
+    login = probe.login if probe.write is None or view.since(probe.write.since) < WRITE_STALLED_AFTER else None
     if known.silent_since is None:
         return login
     if login is None:
@@ -70,7 +70,7 @@ def failure(view: View) -> FailedProbe | None:
     return login._replace(since=min(login.since, known.silent_since))
 
 
-def reported(view: View) -> FailedProbe | None:
+def reported_failure(view: View) -> FailedProbe | None:
     """The failure, once it has lasted long enough to keep clients away and to tell people."""
     found = failure(view)
     return found if found is not None and view.since(found.since) >= view.settings.probe_interval else None
@@ -78,13 +78,13 @@ def reported(view: View) -> FailedProbe | None:
 
 def problem(view: View) -> str | None:
     """The same for the member key."""
-    return f"it does not serve: {found}" if (found := reported(view)) else None
+    return f"it does not serve: {found}" if (found := reported_failure(view)) else None
 
 
 def time_left(view: View) -> float:
     """Seconds until this member acts on the failure. After a restart the server has the whole time again."""
-    found, restarted = failure(view), view.recall(Serving).restarted_at
-    return view.settings.primary_probe_timeout - view.since(found and max(found.since, restarted or found.since))
+    found, restarted_recently = failure(view), view.recall(Serving).restarted_at
+    return view.settings.primary_probe_timeout - view.since(found and max(found.since, restarted_recently or found.since))
 
 
 def time_over(view: View) -> bool:
@@ -103,9 +103,9 @@ def disk_stalled(view: View) -> bool:
     return found is not None and found.cause is Cause.DISK
 
 
-def restarted(view: View) -> bool:
+def restarted_recently(view: View) -> bool:
     at = view.recall(Serving).restarted_at
-    return at is not None and view.since(at) < SPAN
+    return at is not None and view.since(at) < RECENT_WINDOW
 
 
 def why_no_restart(view: View) -> str | None:
@@ -117,10 +117,12 @@ def why_no_restart(view: View) -> str | None:
         return "the server would hang on the same disk"
     if alike := [peer.name for peer in view.peers or () if peer.probe_failure == found.cause]:
         return f"new sessions also fail on {', '.join(alike)}"
-    return "it was tried a short while ago" if restarted(view) else None
+    return "it was tried a short while ago" if restarted_recently(view) else None
 
 
-def failovers(view: ReadView) -> int:
+def recent_failovers(view: ReadView) -> int:
     """How often a leader has lately given way because its server did not serve, by the event history."""
-    times = (json_values.timestamp(event.at)[0] for event in view.cluster.event_history.events if event.rule == GIVES_WAY)
-    return sum(at is not None and view.wall - at.timestamp() < SPAN for at in times)
+    times = (
+        json_values.timestamp(event.at)[0] for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE
+    )
+    return sum(at is not None and view.wall - at.timestamp() < RECENT_WINDOW for at in times)

@@ -28,7 +28,7 @@ def members_to_ask(view: ReadView) -> AskPeers:
     return AskPeers(members, frozenset(others) if target else frozenset())
 
 
-def complete_candidates(view: ReadView) -> tuple[str, ...]:
+def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
     """Members that may take over and report all WAL of this stopped leader, or that are at the recovery target of a
     point-in-time recovery.
     """
@@ -42,11 +42,11 @@ def complete_candidates(view: ReadView) -> tuple[str, ...]:
     chosen = next((peer for peer in able if peer.name == view.recall(Handover).target), None)
     if chosen is not None and chosen not in complete and not time_over(view):
         # Wait a moment for the chosen member, if the others have more to replay.
-        complete = [peer for peer in complete if _to_replay(peer) <= _to_replay(chosen)]
+        complete = [peer for peer in complete if _replay_backlog(peer) <= _replay_backlog(chosen)]
     return tuple(peer.name for peer in complete)
 
 
-def _to_replay(peer: PeerStatus) -> int:
+def _replay_backlog(peer: PeerStatus) -> int:
     return replay.steps(peer.lsn, peer.replayed)
 
 
@@ -61,7 +61,7 @@ def time_over(view: View) -> bool:
 
 def candidate_expected(view: ReadView) -> bool:
     """Whether the leader key can go to another member, now or in a moment."""
-    return accepts_losses(view) or not time_over(view) or bool(complete_candidates(view))
+    return accepts_losses(view) or not time_over(view) or bool(candidates_with_all_wal(view))
 
 
 def why_failed(view: View) -> str:

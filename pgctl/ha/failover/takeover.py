@@ -61,7 +61,7 @@ def _election(view: ReadView, request: FailoverRequest | None = None) -> Electio
 # --- on a request -----------------------------------------------------------------------------------------------------
 
 
-def chosen(view: ReadView) -> str:
+def chosen_candidate(view: ReadView) -> str:
     """The member that the open request names, else the best of those that could take over; empty if there is none."""
     request = view.cluster.failover_request
     return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
@@ -86,12 +86,12 @@ def catching_up(view: ReadView, request: FailoverRequest) -> bool:
     """
     since = view.recall(DueRequest).since
     soon = election.after_waiting(_election(view, request))
-    if since is None or view.now - since > _patience(view, request, soon) or view.server.phase is not Phase.PRIMARY:
+    if since is None or view.now - since > _catch_up_timeout(view, request, soon) or view.server.phase is not Phase.PRIMARY:
         return False
     return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
 
 
-def _patience(view: ReadView, request: FailoverRequest, soon: Election) -> float:
+def _catch_up_timeout(view: ReadView, request: FailoverRequest, soon: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 
     A promise ends within a ttl, and so does the key of a lost member that keeps another from becoming synchronous.
@@ -121,7 +121,7 @@ def refusal(view: ReadView) -> str | None:
         return None
     if request.schedule_error:
         return f"its time cannot be read: {request.schedule_error}"
-    if failover_requests.wait_for(view) > 0:  # members come and go, and leaders change, until it is due
+    if failover_requests.seconds_until_due(view) > 0:  # members come and go, and leaders change, until it is due
         return None
     if request.leader and request.leader != view.me:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
@@ -164,7 +164,7 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
     ends = _eligible_but_for_sync(view)
     if own_data.lost_own_wal(view):
         return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > end})
-    if view.leads and _unpromoted(view):
+    if view.leads and _is_not_promoted_yet(view):
         return tuple(name for name, theirs in ends.items() if theirs.timeline == end.timeline and theirs.lsn >= end.lsn)
     return ()
 
@@ -184,6 +184,6 @@ def _most_advanced(ends: Mapping[str, WalEnd]) -> tuple[str, ...]:
     return tuple(name for name, end in ends.items() if end == max(ends.values()))
 
 
-def _unpromoted(view: View) -> bool:
+def _is_not_promoted_yet(view: View) -> bool:
     control = view.server.control
     return view.server.phase is Phase.STANDBY or (control is not None and not divergence.was_primary(control))

@@ -22,7 +22,11 @@ def must_detach(view: View) -> bool:
     if not was_read(view):
         # Patroni's positions are final whether there is a leader or not.
         return _votes_count(cluster) and any(peer.final and not peer.patroni for peer in peers)
-    if cluster.leader is not None or candidates.backoff(view) > 0 or failover_outcome.primary_retired(cluster, peers):
+    if (
+        cluster.leader is not None
+        or candidates.race_backoff_left(view) > 0
+        or failover_outcome.primary_retired(cluster, peers)
+    ):
         return False
     return _votes_count(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
 

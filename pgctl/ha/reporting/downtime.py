@@ -66,7 +66,7 @@ def observe(view: View) -> Outage:
     if view.busy and found.refused_since is not None:
         return found
     # An observer sees the last cycle's memory, by which a busy server would seem to have flushed no WAL since.
-    failure = serving.reported(replace(view, memory=view.memory.put(serving.observe(view))))
+    failure = serving.reported_failure(replace(view, memory=view.memory.put(serving.observe(view))))
     if server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal and failure is not None:
         last_passed = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
         return Outage(min(last_passed, found.accepted_at or last_passed), failed_probe=True)

@@ -112,7 +112,7 @@ def keep_lock(view: ReadView) -> Plan:
     """
     if view.leads:
         return lead.reclaim(view)
-    acquire = HoldLease(reconcile.guard(view), writable=server.primary(view))
+    acquire = HoldLease(reconcile.election_revisions(view), writable=server.primary(view))
     return Plan((acquire,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 

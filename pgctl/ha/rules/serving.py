@@ -21,7 +21,7 @@ from pgctl.primitives.units import show_duration
 
 @fact("the server does not serve", "the server serves")
 def not_serving(view: View) -> bool:
-    return serving.reported(view) is not None
+    return serving.reported_failure(view) is not None
 
 
 @fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
@@ -38,7 +38,7 @@ def restart_can_help(view: View) -> bool:
 @fact("a restart is yet to be tried", "a restart cannot help, or was tried")
 def restart_goes_first(view: View) -> bool:
     """A restart is tried before a failover, because it loses no commit."""
-    return restart_can_help(view) and not serving.restarted(view)
+    return restart_can_help(view) and not serving.restarted_recently(view)
 
 
 @fact("a kill leaves no server here", "a job may start the server, or its postmaster is not known")
@@ -51,7 +51,7 @@ def kill_is_final(view: View) -> bool:
 
 @fact("two such failovers within an hour have not helped", "there were fewer than two such failovers within an hour")
 def failovers_in_vain(view: ReadView) -> bool:
-    return serving.failovers(view) >= serving.MOST_FAILOVERS
+    return serving.recent_failovers(view) >= serving.MAX_FAILOVERS
 
 
 def _kill(view: View) -> tuple[KillServer, ...]:
@@ -87,7 +87,7 @@ def lead_and_report(view: ReadView) -> Plan:
 
 GUARDS = (
     rule(
-        serving.GIVES_WAY,
+        serving.FAILOVER_RULE,
         "the primary does not serve, and another member can take over: kill it, and release the leader lock",
         [
             probe_overdue,

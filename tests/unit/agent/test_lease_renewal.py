@@ -47,7 +47,7 @@ def test_it_renews_every_quarter_of_the_ttl() -> None:
 @pytest.mark.parametrize(("leading", "least", "latest"), [(True, 7.5, 13.5), (False, 9, 15)])
 def test_where_readings_help_it_waits_for_the_end_of_a_cycle(leading: bool, least: float, latest: float) -> None:
     status = LeaseStatus(Instant(100), 30, leading, after_readings=True)
-    assert lease_renewal.pause(status) == latest
+    assert lease_renewal.renewal_interval(status) == latest
     long_ago, lately = (replace(status, now=Instant(100 - ago)) for ago in (least, least - 0.5))
     assert lease_renewal.due_after_cycle(status, long_ago)
     assert not lease_renewal.due_after_cycle(status, lately)
@@ -60,7 +60,7 @@ def test_with_the_settings_of_new_clusters_each_cycle_is_followed_by_one_renewal
     """A leader's rest that ended before the next cycle would cost a reading of its own."""
     ttl, loop_wait = (settings_table.NEW_CLUSTER[name] for name in ("ttl", "loop_wait"))
     status = LeaseStatus(Instant(100), ttl, leading, after_readings=True)
-    assert lease_renewal.pause(status) > loop_wait + 0.25
+    assert lease_renewal.renewal_interval(status) > loop_wait + 0.25
     assert lease_renewal.due_after_cycle(status, replace(status, now=Instant(100.2 - loop_wait)))
 
 
@@ -290,7 +290,7 @@ def test_a_renewal_pings_the_watchdog_and_the_leader_lock_ends_before_the_reset(
 def test_after_a_slow_renewal_the_next_one_begins_earlier_and_gets_longer():
     quick = LeaseStatus(Instant(100), 9, True, Instant(104.5), Instant(100), after_readings=True)
     slow = replace(quick, took=0.45)
-    assert lease_renewal.pause(quick) - lease_renewal.pause(slow) == pytest.approx(4 * 0.45)
+    assert lease_renewal.renewal_interval(quick) - lease_renewal.renewal_interval(slow) == pytest.approx(4 * 0.45)
     assert lease_renewal.budget(quick, 1.5) < 0.9 < lease_renewal.budget(slow, 1.5) < 1.5, (
         "the fence needs a tick in each margin"
     )

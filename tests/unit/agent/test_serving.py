@@ -44,7 +44,7 @@ def found(check, state: AgentSnapshot) -> list[Finding]:
 
 
 def cause(view: View) -> Cause | None:
-    failure = serving.reported(view)
+    failure = serving.reported_failure(view)
     return failure and failure.cause
 
 

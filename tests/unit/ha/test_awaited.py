@@ -28,4 +28,4 @@ END = WalEnd(1, Lsn(0x5000060))
     ],
 )
 def test_who_tells(lines: list[str], expected: WalEnd | None) -> None:
-    assert awaited.own_end(reader.read(lines)) == expected
+    assert awaited.reported_wal_end(reader.read(lines)) == expected

@@ -68,7 +68,7 @@ def test_it_need_not_be_synchronous_as_the_switchover_makes_it_so_unless_it_is_t
     [
         (leading(state=State.STARTING), "b is starting"),
         (leading(walsender=sender(AT, "catchup")), "b does not stream from the leader"),
-        (leading(walsender=replace(sender(AT - preferred.MOST_BEHIND - 1), flush_lsn=AT)), "b has 1.0 MB to replay"),
+        (leading(walsender=replace(sender(AT - preferred.MAX_REPLAY_LAG - 1), flush_lsn=AT)), "b has 1.0 MB to replay"),
     ],
 )
 def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
