@@ -1,4 +1,4 @@
-"""A small cache for derived values: most of what an agent sees stays the same from one cycle to the next."""
+"""This module caches values that are derived from a view, as most of what an agent sees stays the same between cycles."""
 
 from collections.abc import Callable
 from functools import wraps
@@ -16,16 +16,16 @@ def derived(work_out: Callable[[T], R]) -> Callable[[T], R]:
     Arguments are compared by identity, as comparing their contents would cost as much as the work. So callers must change
     neither an argument nor a result.
     """
-    last: tuple[tuple[T, R], ...] = ()
+    cache: tuple[tuple[T, R], ...] = ()
 
     @wraps(work_out)
     def find(value: T) -> R:
-        nonlocal last
-        for known, result in last:
+        nonlocal cache
+        for known, result in cache:
             if known is value:
                 return result
         result = work_out(value)
-        last = ((value, result), *last[: _REMEMBERED - 1])
+        cache = ((value, result), *cache[: _REMEMBERED - 1])
         return result
 
     return find

@@ -1,4 +1,4 @@
-"""When to renew the lease: a generator that knows neither DCS nor clock, driven by a thread of the agent.
+"""This module decides when to renew the lease. It is a generator that does no I/O, and a thread of the agent drives it.
 
 Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
 leader loses the leader lock within two. A follower's lease carries only its member key, and is always renewed. This module
@@ -23,15 +23,15 @@ RenewalLoop = Generator[Request[Any], Any, None]
 
 @dataclass(frozen=True, slots=True)
 class LeaseStatus:
-    """What a renewal depends on. `deadline` of the leader's lease, if `leading`; `progress`: when a cycle last came to its
-    end.
-    """
+    """This is all that the timing of a renewal depends on."""
 
     now: Instant
     ttl: float
     leading: bool = False
     deadline: Instant = Instant(0)
+    """The leader's lease ends at this time. It has a meaning only if this member is `leading`."""
     progress: Instant = Instant(0)
+    """The last cycle ended at this time."""
     within: float = 0.0
     """Seconds that a leader's renewed lease lasts, which a watchdog makes less than the ttl."""
     after_readings: bool = False
@@ -43,6 +43,7 @@ class LeaseStatus:
 
     @property
     def duration(self) -> float:
+        """Returns the seconds that a renewed lease lasts."""
         return self.within or self.ttl
 
 
@@ -54,55 +55,63 @@ class Wait(Request[LeaseStatus]):
 
 def renew_lease() -> RenewalLoop:
     """Waits and renews, without end."""
-    pulse: LeaseStatus = yield Wait(0.0)
+    status: LeaseStatus = yield Wait(0.0)
     while True:
-        if loop_stuck(pulse):
-            pulse = yield Wait(retry_interval(pulse.ttl))
+        if loop_stuck(status):
+            status = yield Wait(retry_interval(status.ttl))
             continue
-        asked = pulse.now
-        answer: Answer = yield RenewLease(pulse.ttl)
+        asked_at = status.now
+        answer: Answer = yield RenewLease(status.ttl)
         if answer.outcome is EffectOutcome.UNKNOWN:
-            pulse = yield Wait(0.0)
-            pulse = yield Wait(max(0.0, asked + retry_interval(pulse.duration) - pulse.now))
+            status = yield Wait(0.0)
+            status = yield Wait(max(0.0, asked_at + retry_interval(status.duration) - status.now))
         else:
-            pulse = yield Wait(renewal_interval(pulse))
+            status = yield Wait(renewal_interval(status))
 
 
-def loop_stuck(pulse: LeaseStatus) -> bool:
-    """Whether this leader's loop hangs, so that its lease must not be renewed."""
-    return pulse.leading and pulse.now - pulse.progress > pulse.ttl
+def loop_stuck(status: LeaseStatus) -> bool:
+    """Returns whether this leader's loop hangs, so that its lease must not be renewed."""
+    return status.leading and status.now - status.progress > status.ttl
 
 
-def renewal_interval(pulse: LeaseStatus) -> float:
-    """Seconds until the next renewal, after an answer. The cycle replaces a lease that has ended."""
-    share = 1 / 4 if not pulse.after_readings else 9 / 20 if pulse.leading else 1 / 2
+def renewal_interval(status: LeaseStatus) -> float:
+    """Returns the seconds from an answered renewal to the next one. If the lease has ended, the cycle replaces it."""
+    if not status.after_readings:
+        share = 1 / 4
+    elif status.leading:
+        share = 9 / 20
+    else:
+        share = 1 / 2
+    usual = status.duration / 4 - status.took
     # A renewal that is put off until a reading must leave time for two requests, and for a second attempt.
-    return max(MIN_INTERVAL, pulse.duration / 4 - pulse.took, pulse.duration * share - 4 * pulse.took)
+    postponed = status.duration * share - 4 * status.took
+    return max(MIN_INTERVAL, usual, postponed)
 
 
-def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
-    """Whether to renew now that a cycle has ended.
+def due_after_cycle(status: LeaseStatus, last: LeaseStatus) -> bool:
+    """Returns whether to renew the lease now that a cycle has ended.
 
     A lock that was acquired or reclaimed since the `last` renewal began may have the deadline of a much earlier one. The
     usual pause could outlast that.
     """
-    if pulse.leading and pulse.term != last.term:
+    if status.leading and status.term != last.term:
         return True
-    least = pulse.duration * (1 / 4 if pulse.leading else 3 / 10)
-    return pulse.after_readings and pulse.now - last.now >= least
+    min_interval = status.duration * (1 / 4 if status.leading else 3 / 10)
+    return status.after_readings and status.now - last.now >= min_interval
 
 
 def retry_interval(ttl: float) -> float:
+    """Returns the seconds until a renewal that was not answered, or not made, is tried again."""
     return max(MIN_INTERVAL, ttl / 16)
 
 
-def budget(pulse: LeaseStatus, margin: float) -> Seconds:
-    """Seconds that one renewal may take: less as the end nears, so that the fence sees that the agent is alive.
+def budget(status: LeaseStatus, margin: float) -> Seconds:
+    """Returns the seconds that one renewal may take. They shrink near the end, so the fence sees that the agent is alive.
 
     An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.
     """
-    longest = max(MIN_INTERVAL, pulse.duration / 5)
-    if not pulse.leading or pulse.now >= pulse.deadline:
+    longest = max(MIN_INTERVAL, status.duration / 5)
+    if not status.leading or status.now >= status.deadline:
         return Seconds(longest)
-    least = max(margin / 2, min(3 * pulse.took, 0.9 * margin))
-    return Seconds(min(longest, max(least, (pulse.deadline - pulse.now - 2 * margin) / 2)))
+    shortest = max(margin / 2, min(3 * status.took, 0.9 * margin))
+    return Seconds(min(longest, max(shortest, (status.deadline - status.now - 2 * margin) / 2)))

@@ -1,4 +1,7 @@
-"""Which further readings this view needs. Fetches none."""
+"""This module decides which further readings a view needs, beyond the DCS and the server. It does no I/O.
+
+Each public function returns a question for the cycle to ask, or None if this view does not need the answer.
+"""
 
 from dataclasses import replace
 
@@ -40,37 +43,26 @@ even if it comes after all others, by up to these seconds."""
 
 
 def peers(view: View) -> AskPeers | None:
-    """The members to ask for their status. None waits for a host that is silent."""
+    """Returns the question for the other members' status, if it is needed. A host that seems to be lost is not asked."""
     question = _peers(view)
     return question and replace(question, silent=host_loss.suspected(view))
 
 
 def _peers(view: View) -> AskPeers | None:
-    """All in a race, possible candidates before a handover."""
+    """Returns whom to ask in an election, before a handover, or when the leader's server is in trouble."""
     where = situation(view)
     if not was_read(view):
         return vote.members_to_ask(view) if where is Situation.CUT else None
-    # A pause has no automatic election. But one on request needs the same votes.
-    on_request = where is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
-    if (where is Situation.RACE or on_request) and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
-        former = view.recall(Vacancy).former_leader
-        last = view.cluster.member(former) if former else None
-        # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
-        heard = last is not None and not membership.is_leading(last)
-        may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
-        unheard = not (heard or may_write or failsafe.leader_to_ask(view))
-        if former and unheard:
-            grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
-            return AskPeers(candidates.electorate(view), frozenset({former}), grace=grace)
-        return AskPeers(candidates.electorate(view))
+    if _is_candidate_in_election(view, where):
+        return _election_question(view)
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))
-    stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
-    ending = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
-    if server_facts.handing_over(view) and (stopped or ending):
+    has_stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
+    has_nearly_stopped = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
+    if server_facts.handing_over(view) and (has_stopped or has_nearly_stopped):
         return switchover.members_to_ask(view)
-    restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
-    if (where is Situation.LAME or restarting) and own_data.may_have_lost_wal(view):
+    restarts_in_pause = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
+    if (where is Situation.LAME or restarts_in_pause) and own_data.may_have_lost_wal(view):
         return AskPeers(candidates.electorate(view), current=True)
     if crash_recovery.failover_quicker_in(view) == 0:
         # Against a short recovery, even the backlog that a standby got since its last cycle counts.
@@ -79,14 +71,39 @@ def _peers(view: View) -> AskPeers | None:
     request = view.cluster.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.seconds_until_due(view) == 0 else None
-    failing = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
-    starting = where is Situation.LEAD and server_facts.starting_too_long(view)
-    recovering = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
-    promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
-    restored = where is Situation.BACKUP and (view.cluster.leader is None or (view.leads and failing))
-    if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
-        return AskPeers(candidates.electorate(view))
-    return None
+    return AskPeers(candidates.electorate(view)) if _may_have_to_give_way(view, where) else None
+
+
+def _is_candidate_in_election(view: ReadView, where: Situation) -> bool:
+    """Returns whether there is an election, and the server here is a standby that may be promoted."""
+    # A pause has no automatic election. But one on request needs the same votes.
+    on_request = where is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
+    return (where is Situation.RACE or on_request) and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover
+
+
+def _election_question(view: ReadView) -> AskPeers:
+    """Returns the question to the electorate. The former leader's answer is awaited only if it can matter."""
+    former_leader = view.recall(Vacancy).former_leader
+    its_key = view.cluster.member(former_leader) if former_leader else None
+    # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
+    may_recover = its_key is not None and not membership.is_leading(its_key)
+    may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
+    its_answer_matters = may_recover or may_write or failsafe.leader_to_ask(view)
+    if former_leader and not its_answer_matters:
+        grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
+        return AskPeers(candidates.electorate(view), frozenset({former_leader}), grace=grace)
+    return AskPeers(candidates.electorate(view))
+
+
+def _may_have_to_give_way(view: ReadView, where: Situation) -> bool:
+    """Returns whether the server here is slow to come up, or has a restored backup, so that another member may be better."""
+    has_failed = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
+    stays_down = where is Situation.LAME and has_failed
+    starts_too_long = where is Situation.LEAD and server_facts.starting_too_long(view)
+    start_job_overdue = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
+    promotion_overdue = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
+    backup_may_yield = where is Situation.BACKUP and (view.cluster.leader is None or (view.leads and has_failed))
+    return stays_down or backup_may_yield or starts_too_long or start_job_overdue or promotion_overdue
 
 
 def _members_outside_sync(view: ReadView) -> frozenset[str]:
@@ -100,8 +117,9 @@ def _members_outside_sync(view: ReadView) -> frozenset[str]:
 
 
 def upstream_history(view: View) -> ReadUpstreamHistory | None:
-    """The leader's timeline history, if this server's may differ: before a start, while a standby does not stream, and
-    before data that may be unique are replaced.
+    """Returns the question for the leader's timeline history, if this server's history may differ from it.
+
+    It is asked before a start, while a standby does not stream, and before data that may be unique is replaced.
     """
     if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
@@ -109,37 +127,43 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     if view.leads:
         return _remote_history(view, where)
     if where is Situation.RESTING and view.cluster.leader is None:
-        former = reset_guard.upstream_without_lock(view)
-        return None if former is None else ReadUpstreamHistory(former, view.server.replay_lsn)
+        former_upstream = reset_guard.upstream_without_lock(view)
+        return None if former_upstream is None else ReadUpstreamHistory(former_upstream, view.server.replay_lsn)
     upstream = upstreams.leader_upstream(view)
     leader = view.cluster.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
     may_be_reinitialized = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
-    replaced = may_be_reinitialized and job_facts.reinit_requested(view)
-    restarted = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
-    recovers = where is Situation.FOLLOW and _recovers_as_standby(view)
-    if replaced or restarted or recovers or where is Situation.DOWN:
+    awaits_reinit = may_be_reinitialized and job_facts.reinit_requested(view)
+    awaits_start = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
+    is_recovering = where is Situation.FOLLOW and _recovers_as_standby(view)
+    if awaits_reinit or awaits_start or is_recovering or where is Situation.DOWN:
         return ReadUpstreamHistory(upstream)
     is_standby = where in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
-    no_stream = is_standby and not _replays_stream(view, leader.timeline)
-    return ReadUpstreamHistory(upstream, view.server.replay_lsn) if no_stream else None
+    lacks_stream = is_standby and not _replays_stream(view, leader.timeline)
+    return ReadUpstreamHistory(upstream, view.server.replay_lsn) if lacks_stream else None
 
 
 def _replays_stream(view: View, timeline: int | None) -> bool:
-    """A stream begins at the start of a segment. So a standby that has more WAL than the leader may stream, too."""
+    """Returns whether this standby streams on that timeline, and replays what it receives.
+
+    A stream begins at the start of a segment. So a standby that has more WAL than the leader may stream too.
+    """
     server = view.server
-    ahead = server.receive_lsn is not None and (server.replay_lsn or 0) > server.receive_lsn
-    return server.replication_state == "streaming" and server.timeline == timeline and not ahead
+    is_ahead_of_stream = server.receive_lsn is not None and (server.replay_lsn or 0) > server.receive_lsn
+    return server.replication_state == "streaming" and server.timeline == timeline and not is_ahead_of_stream
 
 
 def missing_wal(view: View) -> FindMissingWal | None:
-    """Asked by a standby on the leader's branch that has got no WAL for a while, or does not come up. A standby cluster's
-    leader asks the remote primary.
+    """Returns the question whether the WAL that this standby needs next still exists.
+
+    A standby asks it if it has not diverged, and has got no WAL for a while or does not come up. The leader of a standby
+    cluster asks the remote primary.
     """
     if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
-    where, lsn = situation(view), view.server.lsn
+    where = situation(view)
+    lsn = view.server.lsn
     leader = remote_primary.upstream(view) if where is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
     follows = where in (Situation.FOLLOW, Situation.STANDBY_LEAD)
     if not follows or divergence.diverged(view) is not False or view.host.tags.nostream:
@@ -152,17 +176,22 @@ def missing_wal(view: View) -> FindMissingWal | None:
 
 
 def _recovers_as_standby(view: ReadView) -> bool:
-    """It is not consistent yet. A primary that crashed recovers first, and only then is it known where it is.
+    """Returns whether the server starts as a standby, and is not consistent yet.
 
-    A base backup that lacks its very first WAL has the primary's pg_control still, and so the leader's timeline.
+    A primary that has crashed does not count, because its position is known only after its recovery. But a base backup that
+    lacks its very first WAL still has the primary's pg_control. It is recognized by having the leader's timeline.
     """
-    control, leader = view.server.control, view.cluster.leader_member
-    copied = control is not None and leader is not None and control.last_timeline == leader.timeline
-    return view.server.phase is Phase.STARTING and (copied or not divergence.was_primary(control))
+    control = view.server.control
+    leader = view.cluster.leader_member
+    is_on_leaders_timeline = control is not None and leader is not None and control.last_timeline == leader.timeline
+    return view.server.phase is Phase.STARTING and (is_on_leaders_timeline or not divergence.was_primary(control))
 
 
 def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
-    """Asked by a streaming standby that is to be reinitialized, as the leader may be about to list it in `/sync`."""
+    """Returns the question for the leader's synchronous_standby_names, if this standby is to be reinitialized.
+
+    The leader may be about to list a standby in `/sync` as long as that streams.
+    """
     if not was_read(view) or not view.settings.synchronous or not job_facts.reinit_requested(view):
         return None
     streams_unlisted = view.server.replication_state == "streaming" and not view.cluster.sync.lists(view.me)
@@ -171,24 +200,24 @@ def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
 
 
 def activity(view: View) -> ReadActivity | None:
-    """Asked by a leader that would switch over to the preferred leader now."""
-    return (
-        ReadActivity()
-        if was_read(view) and situation(view) is Situation.LEAD and preferred.why_not_now(view) is None
-        else None
-    )
+    """Returns the question what a stop would interrupt, if this leader would switch over to the preferred member now."""
+    would_switch_over = was_read(view) and situation(view) is Situation.LEAD and preferred.why_not_now(view) is None
+    return ReadActivity() if would_switch_over else None
 
 
 def _remote_history(view: ReadView, where: Situation) -> ReadUpstreamHistory | None:
-    """The remote primary's history, for a standby cluster's leader in the same cases."""
+    """Returns the question for the remote primary's timeline history, if this leader's may differ from it.
+
+    The leader of a standby cluster asks it before it starts a former primary, after a failed start, and without a stream.
+    """
     upstream = remote_primary.upstream(view)
-    stopped = where is Situation.LAME and (
+    may_need_rewind = where is Situation.LAME and (
         divergence.was_primary(view.server.control) or view.recall(Retries).start_failures
     )
     # An emergency promotion must not wait for a host that is lost.
     is_being_promoted = view.settings.pair is not None and view.settings.pair.step is Step.FENCING
     misses_stream = remote_primary.stream_lost(view) and not is_being_promoted
-    no_stream = where is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
-    if upstream is None or not (stopped or no_stream):
+    needs_stream = where is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
+    if upstream is None or not (may_need_rewind or needs_stream):
         return None
     return ReadUpstreamHistory(upstream, view.server.replay_lsn)

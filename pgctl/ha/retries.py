@@ -1,4 +1,4 @@
-"""Which jobs and requests for the leader lock have failed, and when the next job may start. Pure."""
+"""This module counts failed jobs and refusals of the leader lock, and says when the next job may start. It does no I/O."""
 
 from typing import NamedTuple
 
@@ -7,8 +7,10 @@ from pgctl.ha.types.view import JobState, View
 from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Backoff, Instant
 
-LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 30.0
-"""Seconds between two attempts, in the end. A standby can wait: clients have a primary meanwhile."""
+LONGEST_WAIT = 10.0
+"""The wait between two attempts grows up to this many seconds."""
+LONGEST_WAIT_OF_STANDBY = 30.0
+"""A standby can wait longer, because clients have a primary meanwhile."""
 NOT_BEGUN_WAIT = 2.0
 """Seconds until a clone or a rewind that could not begin is tried again, at first."""
 MAX_LOCK_REFUSALS = 8
@@ -16,7 +18,7 @@ MAX_LOCK_REFUSALS = 8
 
 
 class Retries(NamedTuple):
-    """All counts are of attempts in a row."""
+    """The agent remembers how its last jobs have ended. All counts are of attempts in a row."""
 
     start_failures: int = 0
     last_failure: str = ""
@@ -44,58 +46,69 @@ class LockRefusals(NamedTuple):
 
 
 def observe_refusals(view: View) -> LockRefusals:
-    unleased = view.server.phase is Phase.PRIMARY and view.lease.left(view.now) <= 0 and not view.settings.pause
-    return view.recall(LockRefusals) if unleased else LockRefusals()
+    """Returns the refusals of the leader lock. They are forgotten unless a primary runs without a lease, outside a pause."""
+    is_primary_without_lease = (
+        view.server.phase is Phase.PRIMARY and view.lease.left(view.now) <= 0 and not view.settings.pause
+    )
+    return view.recall(LockRefusals) if is_primary_without_lease else LockRefusals()
 
 
 def observe(view: View) -> Retries:
-    """A job that succeeded clears earlier failures. One that failed is tried again, after longer and longer waits."""
-    found, last = view.recall(Retries), view.memory.cluster
-    if view.cluster is not None and last is not None and view.cluster.settings != last.settings:
-        found = found._replace(retry_at=Instant(0))  # the new settings may let the server start
+    """Returns the memory of failed jobs for this cycle.
+
+    A job that has succeeded clears earlier failures. One that has failed is tried again, after longer and longer waits.
+    """
+    retries = view.recall(Retries)
+    last_cluster = view.memory.cluster
+    if view.cluster is not None and last_cluster is not None and view.cluster.settings != last_cluster.settings:
+        retries = retries._replace(retry_at=Instant(0))  # the new settings may let the server start
     if view.follows:
-        found = found._replace(rebuilds=0, rewind_failures=0, rewinds=0)  # the last repair has helped
+        retries = retries._replace(rebuilds=0, rewind_failures=0, rewinds=0)  # the last repair has helped
     if view.server.replication_state == "streaming":
-        found = found._replace(clones=0, cloned_at=None)
+        retries = retries._replace(clones=0, cloned_at=None)
     elif view.ended is not None and view.ended.ok and isinstance(view.ended.job, Clone | Rebuild):
-        found = found._replace(clones=found.clones + 1, cloned_at=view.now)
+        retries = retries._replace(clones=retries.clones + 1, cloned_at=view.now)
     if view.ended is None or isinstance(view.ended.job, CopySlots):  # that has a pace of its own
-        return found
-    return _after_success(found, view.ended) if view.ended.ok else _after_failure(view, found, view.ended)
+        return retries
+    return _after_success(retries, view.ended) if view.ended.ok else _after_failure(view, retries, view.ended)
 
 
-def _after_success(found: Retries, ended: JobState) -> Retries:
-    found = found._replace(last_failure="", retry_at=Instant(0), not_begun=0)
+def _after_success(retries: Retries, ended: JobState) -> Retries:
+    """Returns the counts without the failures that this job has made up for."""
+    retries = retries._replace(last_failure="", retry_at=Instant(0), not_begun=0)
     if ended.owns is not Owns.NOTHING and not isinstance(ended.job, Stop):
-        found = found._replace(start_failures=0)
+        retries = retries._replace(start_failures=0)
     if isinstance(ended.job, Rewind):
-        return found._replace(rewinds=found.rewinds + 1, rewind_failures=0)
-    return found._replace(rebuilds=0, rewinds=0, rewind_failures=0) if isinstance(ended.job, Clone | Rebuild) else found
+        return retries._replace(rewinds=retries.rewinds + 1, rewind_failures=0)
+    return retries._replace(rebuilds=0, rewinds=0, rewind_failures=0) if isinstance(ended.job, Clone | Rebuild) else retries
 
 
-def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
+def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
+    """Returns the counts with this failure, and the time of the next attempt."""
     job = ended.job
     if ended.withdrawn:
-        return found
+        return retries
     if not job.backs_off:
-        return found._replace(last_failure=ended.message)
+        return retries._replace(last_failure=ended.message)
     if ended.not_begun and (job.request_id or isinstance(job, Stop)) and not isinstance(job, Clone | Rebuild | Rewind):
-        return found  # the request was refused with the reason, and nothing has changed here
+        return retries  # the request was refused with the reason, and nothing has changed here
     if ended.not_begun and job.request_id and view.follows:  # the standby is sound, and nothing is tried again
-        return found._replace(last_failure=ended.message)
+        return retries._replace(last_failure=ended.message)
     if ended.not_begun:  # it says nothing of this member's data
-        again = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(found.not_begun + 1))
-        return found._replace(not_begun=found.not_begun + 1, last_failure=ended.message, retry_at=again)
-    failures = found.start_failures + 1
-    again = Instant(view.now + _wait_after(view, job, failures))
-    found = found._replace(not_begun=0, last_failure=ended.message, start_failures=failures, retry_at=again)
+        retry_at = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(retries.not_begun + 1))
+        return retries._replace(not_begun=retries.not_begun + 1, last_failure=ended.message, retry_at=retry_at)
+    failures = retries.start_failures + 1
+    retry_at = Instant(view.now + _wait_after(view, job, failures))
+    retries = retries._replace(not_begun=0, last_failure=ended.message, start_failures=failures, retry_at=retry_at)
     if isinstance(job, Rewind):
-        return found._replace(rewind_failures=found.rewind_failures + 1, rewind_failed_at=view.now)
-    return found._replace(rebuilds=found.rebuilds + 1, rebuild_failed_at=view.now) if isinstance(job, Rebuild) else found
+        return retries._replace(rewind_failures=retries.rewind_failures + 1, rewind_failed_at=view.now)
+    return (
+        retries._replace(rebuilds=retries.rebuilds + 1, rebuild_failed_at=view.now) if isinstance(job, Rebuild) else retries
+    )
 
 
 def _wait_after(view: View, job: Job, failures: int) -> float:
-    """Seconds until the next attempt, twice as long each time."""
+    """Returns the seconds until the next attempt, which double with each failure."""
     longest = LONGEST_WAIT_OF_STANDBY if view.another_leads and isinstance(job, StartStandby) else LONGEST_WAIT
-    first = 2.0 if isinstance(job, Rewind) else 0.5  # its few attempts should outlast a passing cause
-    return Backoff(first, longest).after(failures)
+    first_wait = 2.0 if isinstance(job, Rewind) else 0.5  # its few attempts should outlast a passing cause
+    return Backoff(first_wait, longest).after(failures)

@@ -1,4 +1,4 @@
-"""The guard that keeps one cluster of a pair from accepting writes while the other one may. Pure.
+"""This guard keeps one cluster of a pair from accepting writes while the other one may. It does no I/O.
 
 A guard stops a primary whose cluster is `superseded`, and `decide` holds back every job that would open a server for
 writes while there is an `objection`. A cluster without a partner never has one. `pgctl.pair.rules.protocol` has the proof.
@@ -32,14 +32,18 @@ class Clearance(NamedTuple):
 
 
 def observe(view: View) -> Clearance:
+    """Returns the memory of the last evidence that this cluster is the primary one."""
     if view.settings.pair is None:
         return Clearance()
     last = view.recall(Clearance)
     leader = view.cluster.leader_member if view.cluster is not None else None
     shows_primary = leader is not None and leader.role == Role.PRIMARY and leader.state == State.RUNNING
-    keys_count_from = None
-    if view.cluster is not None:
-        keys_count_from = last.keys_count_from or Instant(view.now + view.settings.ttl + 1) if shows_primary else view.now
+    if view.cluster is None:
+        keys_count_from = None
+    elif shows_primary:
+        keys_count_from = last.keys_count_from or Instant(view.now + view.settings.ttl + 1)
+    else:
+        keys_count_from = view.now
     sees_primary = shows_primary and keys_count_from is not None and view.now >= keys_count_from
     # As long as some member holds the leader lock, the cluster is in service, however long its recovery takes.
     stays_in_service = is_cleared(view) and view.cluster is not None and view.cluster.leader is not None
@@ -63,8 +67,9 @@ def cleared_at(view: View) -> Instant | None:
 
 
 def is_cleared(view: View) -> bool:
-    at = cleared_at(view)
-    return at is not None and view.since(at) <= CLEARED_FOR + 2 * view.settings.ttl
+    """Returns whether this member has lately had evidence that its cluster is the primary one."""
+    evidence_at = cleared_at(view)
+    return evidence_at is not None and view.since(evidence_at) <= CLEARED_FOR + 2 * view.settings.ttl
 
 
 def latest_term(view: View, pair: Pair) -> Term:

@@ -1,4 +1,4 @@
-"""What a view adds to the memory, before anything is decided. Pure."""
+"""This module updates the memory with the news of a view, before anything is decided. It does no I/O."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -64,7 +64,7 @@ OBSERVERS: tuple[Observer, ...] = (
 
 
 def update(view: View, observers: Iterable[Observer] = OBSERVERS) -> Memory:
-    """The memory with the news of the DCS, the server and the job."""
+    """Returns the memory with the news of the DCS, the server and the job."""
     memory = view.memory.put(*(observe(view) for observe in observers))
     return memory._replace(
         cluster=view.last_read,

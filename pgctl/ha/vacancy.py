@@ -1,4 +1,4 @@
-"""The time without a leader, and the leader before it: whether that may still accept writes, and how far it wrote. Pure.
+"""This module tracks the time without a leader, and whether the former leader may still accept writes. It does no I/O.
 
 Invariant. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the DCS has lost its keys,
 and the former leader accepts writes for a TTL more. No member is promoted in that time, unless the former leader says that
@@ -17,7 +17,10 @@ from pgctl.primitives.units import Instant
 
 
 class Vacancy(NamedTuple):
-    """All times except `paused_at` are None while there is a leader."""
+    """The agent remembers this about the last leader, and about the time since it has gone.
+
+    All times except `paused_at` are None while there is a leader.
+    """
 
     since: Instant | None = None
     former_leader: str | None = None
@@ -36,51 +39,57 @@ class Vacancy(NamedTuple):
 
 
 def observe(view: View) -> Vacancy:
-    cluster, last, found = view.cluster, view.memory.cluster, view.recall(Vacancy)
+    """Returns the memory of the time without a leader for this cycle."""
+    cluster = view.cluster
+    last_cluster = view.memory.cluster
+    vacancy = view.recall(Vacancy)
     if cluster is None:
-        return found
-    if last is not None and last.settings.pause:
-        found = found._replace(paused_at=view.now)
+        return vacancy
+    if last_cluster is not None and last_cluster.settings.pause:
+        vacancy = vacancy._replace(paused_at=view.now)
     if cluster.leader is not None:
-        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=found.paused_at)
-    if last is not None and last.leader is not None:
-        keys_lost = last.status.optime and not cluster.status.optime
-        found = found._replace(former_lease_until=Instant(view.now + last.settings.ttl) if keys_lost else None)
-    awaiting = None if cluster.settings.pause else found.awaiting_since
-    return found._replace(since=view.began(found.since), awaiting_since=awaiting)
+        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
+    if last_cluster is not None and last_cluster.leader is not None:
+        keys_lost = last_cluster.status.optime and not cluster.status.optime
+        vacancy = vacancy._replace(former_lease_until=Instant(view.now + last_cluster.settings.ttl) if keys_lost else None)
+    awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
+    return vacancy._replace(since=view.began(vacancy.since), awaiting_since=awaiting_since)
 
 
 def duration(view: View) -> float:
-    """Seconds for which there has been no leader."""
+    """Returns the seconds for which there has been no leader."""
     return view.since(view.recall(Vacancy).since)
 
 
 def may_accept_writes(view: View) -> bool:
-    """Whether it may, as far as its lease and its answer show."""
-    found = view.recall(Vacancy)
-    until, former = found.former_lease_until, found.former_leader
+    """Returns whether the former leader may still accept writes because the DCS has lost its keys, or a promotion."""
+    vacancy = view.recall(Vacancy)
+    lease_end = vacancy.former_lease_until
+    former_leader = vacancy.former_leader
     if view.lost_promotion:
-        until, former = Instant(view.began(found.since) + view.settings.ttl), view.lost_promotion
-    if until is None or view.now >= until or former == view.me:
+        lease_end = Instant(view.began(vacancy.since) + view.settings.ttl)
+        former_leader = view.lost_promotion
+    if lease_end is None or view.now >= lease_end or former_leader == view.me:
         return False
-    return not any(peer.name == former and peer.reachable and not peer.primary for peer in view.peers or ())
+    return not any(peer.name == former_leader and peer.reachable and not peer.primary for peer in view.peers or ())
 
 
 def may_be_unfenced(view: View) -> bool:
-    """Whether the former leader may have lost the DCS during a pause. Its key lasts for at most two TTLs after that."""
-    found = view.recall(Vacancy)
-    return found.paused_at is not None and view.began(found.since) - found.paused_at < 2 * view.settings.ttl
+    """Returns whether the former leader may have lost the DCS during a pause. Its key lasts at most two TTLs after that."""
+    vacancy = view.recall(Vacancy)
+    return vacancy.paused_at is not None and view.began(vacancy.since) - vacancy.paused_at < 2 * view.settings.ttl
 
 
 def written_lsn(view: ReadView) -> Lsn | None:
-    """The furthest position that the former leader reported; it may have written more.
+    """Returns the furthest WAL position that the former leader has reported. It may have written more.
 
-    None if this member was the leader itself. A synchronous standby may lack WAL too: that of commits that did not wait.
+    Returns None if this member was the leader itself. Even a synchronous standby may lack WAL, of commits that did not wait.
     """
-    cluster, found = view.cluster, view.recall(Vacancy)
-    former = found.former_leader
-    if former in (None, view.me):
+    cluster = view.cluster
+    vacancy = view.recall(Vacancy)
+    former_leader = vacancy.former_leader
+    if former_leader in (None, view.me):
         return None
-    keys = [member for member in (*cluster.members, *found.known_members) if member.name == former]
+    keys = [member for member in (*cluster.members, *vacancy.known_members) if member.name == former_leader]
     reported = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]
     return Lsn(max(cluster.status.optime, *reported, 0)) or None

@@ -1,4 +1,4 @@
-"""Actions while the DCS does not know the cluster, and for data of another cluster."""
+"""These actions create a cluster or record it in the DCS, and deal with the data of another cluster."""
 
 from dataclasses import replace
 
@@ -41,12 +41,13 @@ def _remember_bootstrap_lock(view: View, holds_lock: bool) -> Memory:
 
 
 def _bootstrap_postgresql(view: View) -> dict[str, object]:
+    """Returns the `postgresql` section of the settings for a new cluster."""
     section = (view.host.bootstrap or {}).get("postgresql")
     return dict(section) if isinstance(section, dict) else {}
 
 
 def drop_bootstrap_lock(view: ReadView) -> Plan:
-    """After a bootstrap that failed, or whose member is gone: lets any member try again."""
+    """Deletes `initialize` after a bootstrap that failed or whose member is gone, so that any member can try again."""
     dropped = DeleteInitialize(view.cluster.revision("initialize"))
     return Plan(
         (dropped,),
@@ -57,18 +58,19 @@ def drop_bootstrap_lock(view: ReadView) -> Plan:
 
 
 def wait_for_source(view: ReadView) -> Plan:
-    """There is nothing to clone. Says why this member does not create the cluster, if it was never created."""
-    never = view.cluster.initialize is None
+    """Waits for a leader to clone. If the cluster was never created, it says why this member does not create it."""
+    never_created = view.cluster.initialize is None
     why = creation_facts.why_no_bootstrap(view)
     return replace(
         lead_actions.wait_soon(view),
-        reason=f"the DCS does not know the cluster, and this member may not create it: {why}" if never else "",
+        reason=f"the DCS does not know the cluster, and this member may not create it: {why}" if never_created else "",
     )
 
 
 def await_record(view: ReadView) -> Plan:
-    """Waits for a primary. After two ttl without one, a standby records its system identifier; an election then decides on
-    the leader.
+    """Waits for a primary to record the cluster in the DCS.
+
+    After two TTLs without a primary, a standby records its own system identifier. An election then decides on the leader.
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
@@ -79,4 +81,5 @@ def await_record(view: ReadView) -> Plan:
 
 
 def quit_alien(view: View) -> Plan:
+    """Ends the agent, because its data directory belongs to another cluster."""
     return Plan((Quit(f"this data directory belongs to another cluster: {cluster_facts.show_identifiers(view)}"),))

@@ -1,6 +1,6 @@
-"""Actions that repair or replace the data: clone, rewind, recover, and a restart for slots that must be copied.
+"""These actions repair or replace the data: they clone, rewind, recover, or restart the server to copy slots.
 
-One function for each action: (view) → plan. `decide` passes each plan through the gate `irreversible`.
+Each action is a function from a view to a plan. `decide` passes each plan through the gate `irreversible`.
 """
 
 from dataclasses import replace
@@ -27,15 +27,17 @@ def copy_slots(view: ReadView) -> Plan:
 
 
 def clone(view: ReadView) -> Plan:
-    origin = upstreams.clone_source(view)
-    job = Clone(source=origin, conf=upstreams.standby_conf(view))
-    return lead_actions.start(view, job, f"from {origin.name}" if origin else "")
+    """Fills the empty data directory with a clone."""
+    source = upstreams.clone_source(view)
+    job = Clone(source=source, conf=upstreams.standby_conf(view))
+    return lead_actions.start(view, job, f"from {source.name}" if source else "")
 
 
 def rewind(view: ReadView) -> Plan:
-    origin = upstreams.rewind_source(view)
-    job = Rewind(source=origin, conf=upstreams.standby_conf(view))
-    return lead_actions.start(view, job, f"with {origin.name}" if origin else "")
+    """Rewinds data that has diverged from the upstream's."""
+    source = upstreams.rewind_source(view)
+    job = Rewind(source=source, conf=upstreams.standby_conf(view))
+    return lead_actions.start(view, job, f"with {source.name}" if source else "")
 
 
 def rebuild(view: ReadView) -> Plan:
@@ -49,8 +51,10 @@ def rebuild_job(view: ReadView) -> Rebuild:
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.conf_for_clone(view)
-    after_reset = divergence.held_back(view)
-    if after_reset or (view.missing_wal and not request):  # a backup may end at the same gap; this method brings its WAL
+    leader_was_reset = divergence.held_back(view)
+    if leader_was_reset or (
+        view.missing_wal and not request
+    ):  # a backup may end at the same gap; this method brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
     is_from_backup = request is not None and bool(view.server.restored_to)  # the same restore would bring it back
     job = Rebuild(
@@ -58,7 +62,7 @@ def rebuild_job(view: ReadView) -> Rebuild:
         conf=conf,
         why=why,
         own_wal=divergence.holds_own_wal(view) and not is_from_backup,
-        only_copy=after_reset,
+        only_copy=leader_was_reset,
         wal_end=irreversible.wal_to_replace(view),
     )
     return irreversible.with_safe_source(view, as_requested(view, job))
@@ -102,16 +106,17 @@ def wait_for_operator(view: ReadView) -> Plan:
     problem = "its data has diverged from the leader's"
     if view.missing_wal:
         problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
-    said = f"{problem} ({why}); to reinitialize it, run `pgctl reinit {scope} {view.me}`"
+    message = f"{problem} ({why}); to reinitialize it, run `pgctl reinit {scope} {view.me}`"
     if divergence.upstream_was_reset(view):
-        said = _choice_after_reset(view)
-    reported = replace(view, memory=view.memory._replace(needs_operator=said))
+        message = _choice_after_reset(view)
+    view_with_message = replace(view, memory=view.memory._replace(needs_operator=message))
     needs_conf = view.missing_wal or divergence.upstream_was_reset(view)
-    plan = reconcile.following(reported) if needs_conf else reconcile.quiet(reported)
+    plan = reconcile.following(view_with_message) if needs_conf else reconcile.quiet(view_with_message)
     return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
 
 
 def _choice_after_reset(view: ReadView) -> str:
+    """Returns the message that lets an operator choose between two copies after pg_resetwal was run on the leader."""
     scope = view.cluster.scope
     leader = view.cluster.leader_name
     resume = f"Run `pgctl resume {scope}` first. " if view.settings.pause else ""
@@ -124,9 +129,11 @@ def _choice_after_reset(view: ReadView) -> str:
 
 
 def _why_rebuild(view: View) -> str:
+    """Returns why the agent replaces the data without a request."""
     if view.missing_wal:
         return f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
-    cause, retries = "pg_rewind cannot be used", view.recall(Retries)
+    cause = "pg_rewind cannot be used"
+    retries = view.recall(Retries)
     if divergence.half_rewound(view):
         cause = "a rewind with an earlier leader was interrupted"
     elif divergence.unseen_by_rewind(view):

@@ -1,4 +1,4 @@
-"""Actions of a leader without the DCS, and of members that have promised it not to take over.
+"""These are the actions of a leader in failsafe mode, and of the members that have promised it not to take over.
 
 `failover.failsafe` has the conditions. The fence is extended before anything else is done.
 """
@@ -27,35 +27,41 @@ _DURING_HANDOVER = 0.1
 
 
 def stay_primary(view: View) -> Plan:
-    """Every member agrees: extends the fence, and keeps the slots of the standbys. All else waits for the DCS."""
+    """Extends the lease, as every member has promised, and keeps the standbys' slots. All else waits for the DCS."""
     accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
-    arranged = _slots(view, {slot_name(name): int(at) for name, at in accepted if at}, leading=True)
+    positions = {slot_name(name): int(lsn) for name, lsn in accepted if lsn}
+    slot_effects = _slots(view, positions, leading=True)
     names = ", ".join(name for name, _ in accepted)
-    return replace(reconcile.quiet(view), effects=(*failsafe.extend_lease(view), *arranged), wake_in=lead_actions.SOON,
-                   reason=f"agreed: {names}" if names else "no other member could take over")  # fmt: skip
+    return replace(
+        reconcile.quiet(view),
+        effects=(*failsafe.extend_lease(view), *slot_effects),
+        wake_in=lead_actions.SOON,
+        reason=f"agreed: {names}" if names else "no other member could take over",
+    )
 
 
 def advance_slots(view: View) -> Plan:
-    """For a standby whose leader is without the DCS, too: advances slots to the positions that the leader reports."""
+    """Advances the slots of a standby without the DCS to the positions that its leader in failsafe mode reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
     return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
 
 
 def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
     """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
-    last = as_last_read(view)
-    if last is None:
+    last_view = as_last_read(view)
+    if last_view is None:
         return ()
-    status = last.cluster.status._replace(slots={**last.cluster.status.slots, **positions})
-    known = replace(last, cluster=last.cluster._replace(status=status))
-    physical = slot_changes.plan(known, leading=leading, may_drop=False)
-    logical = logical_slots.plan(known, upstreams.leader_upstream(known))
+    status = last_view.cluster.status._replace(slots={**last_view.cluster.status.slots, **positions})
+    updated_view = replace(last_view, cluster=last_view.cluster._replace(status=status))
+    physical = slot_changes.plan(updated_view, leading=leading, may_drop=False)
+    logical = logical_slots.plan(updated_view, upstreams.leader_upstream(updated_view))
     return reconcile.slot_effects(
         SlotPlan(create=physical.create, advance=physical.advance), LogicalPlan(advance=logical.advance)
     )
 
 
 def stay_primary_and_wait(view: View) -> Plan:
+    """Extends the lease by the members' promises while the server is not ready, or a job owns it."""
     return replace(
         reconcile.quiet(view),
         effects=failsafe.extend_lease(view),
@@ -65,24 +71,31 @@ def stay_primary_and_wait(view: View) -> Plan:
 
 
 def restart_primary(view: View) -> Plan:
-    """The primary has crashed meanwhile: starts it again. One that has lost WAL by the last reading waits as a standby."""
+    """Starts the primary again in failsafe mode. If the last reading shows that it has lost WAL, it starts as a standby."""
     plan = lead_actions.start_in_recovery(view) if own_data.lost_own_wal(view) else lead_actions.start_primary(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 
 def report_refusals(view: View) -> Plan:
-    """Why the members do not let this one stay the leader, if they were asked."""
+    """Waits, and reports why members have refused their promise, if they were asked."""
     refused = view.failsafe_answers.refused if view.failsafe_answers is not None else ()
     return replace(lead_actions.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
 
 
 def report_promise(view: ReadView) -> Plan:
-    held = [peer.name for peer in view.peers or () if peer.failsafe]
+    """Stays a standby, and reports which promise keeps this member from taking over."""
+    bound_peers = [peer.name for peer in view.peers or () if peer.failsafe]
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
-    left = failsafe.promise_left(view)
-    reason = f"{leader or 'before this start'}, for {show_duration(left)} more" if left else f"{', '.join(held)} says so"
-    is_next = failsafe_handover.offer(view) is not None or failsafe.release_expected(view)
-    return replace(reconcile.following(view), reason=reason, wake_in=_DURING_HANDOVER if is_next else lead_actions.SOON)
+    time_left = failsafe.promise_left(view)
+    reason = (
+        f"{leader or 'before this start'}, for {show_duration(time_left)} more"
+        if time_left
+        else f"{', '.join(bound_peers)} says so"
+    )
+    may_take_over_soon = failsafe_handover.offer(view) is not None or failsafe.release_expected(view)
+    return replace(
+        reconcile.following(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else lead_actions.SOON
+    )
 
 
 # --- handing over: see `failover.failsafe_handover` -------------------------------------------------------------------
@@ -98,29 +111,34 @@ def stop_for_candidate(view: View) -> Plan:
 
 
 def await_last_wal(view: View) -> Plan:
+    """Stays the leader by promises until the candidate reports that it has all WAL."""
     handover = view.recall(Handover)
     memory = view.memory.put(handover._replace(offered=view.began(handover.offered)))
     return Plan(failsafe.extend_lease(view), memory, _DURING_HANDOVER, f"for {handover.target}")
 
 
 def resign(view: View) -> Plan:
+    """Gives up the leadership that rests on promises, so that the candidate can take over."""
     memory = view.memory.put(view.recall(HandoverReport)._replace(resigned=True))
     return Plan((Resign(), *reconcile.fence(view, armed=False)), memory, 0.0, f"for {view.recall(Handover).target}")
 
 
 def end_promise(view: ReadView) -> Plan:
+    """Ends the promise to a leader that has resigned. The candidate first adds itself to `/sync`, if it must."""
     assert view.promise is not None
     sync = failsafe_handover.sync_with_candidate(view)
-    listed = (WriteSync(sync, view.cluster.revision("sync")),) if sync is not None else ()
-    return Plan((*listed, EndPromise(view.promise)), wake_in=0.0)
+    sync_write = (WriteSync(sync, view.cluster.revision("sync")),) if sync is not None else ()
+    return Plan((*sync_write, EndPromise(view.promise)), wake_in=0.0)
 
 
 def close_request(view: ReadView) -> Plan:
+    """Closes a request that the leader in failsafe mode cannot fulfil, on its behalf."""
     why = failsafe_handover.refusal(view) or ""
     return reconcile.add(reconcile.quiet(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
 
 
 def request_switchover(view: ReadView) -> Plan:
+    """Writes a request with a candidate, on behalf of the leader in failsafe mode."""
     request = failsafe_handover.request_to_write(view)
     assert request is not None
     written = RequestSwitchover(request, view.cluster.revision("failover"))

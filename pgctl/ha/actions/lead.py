@@ -1,4 +1,4 @@
-"""Actions of a leader or candidate: acquire and release the leader lock, start, stop, restart, and yield to another member.
+"""These actions acquire and release the leader lock, start and stop the server, and wait for other members.
 
 Each action is a function from a view to a plan. Stopping after any effect must be safe. So the fence is armed before a
 server can accept writes, and disarmed only when it cannot. The leader lock is released only after a proven stop.
@@ -46,28 +46,31 @@ from pgctl.primitives.units import show_bytes, show_duration
 SOON = 0.5
 """Seconds until the next cycle while the agent waits for something that sends no event."""
 WHILE_WRITES_WAIT = 0.1
-"""The same while writes wait for WAL from another standby."""
+"""Seconds until the next cycle while clients cannot write until then, as when WAL is fetched from another standby."""
 
 
 def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
     """Starts a job that cannot make the server writable. Disarms the fence first, unless this member stays the leader."""
-    guarded = reconcile.arm_fence(view) if keep_fence else reconcile.fence(view, armed=False)
-    return Plan((*guarded, StartJob(job)), reason=reason)
+    fence_effects = reconcile.arm_fence(view) if keep_fence else reconcile.fence(view, armed=False)
+    return Plan((*fence_effects, StartJob(job)), reason=reason)
 
 
 def let_job_finish(view: View) -> Plan:
+    """Keeps the fence and the member key up to date while a job runs."""
     return Plan((*reconcile.arm_fence(view), *reconcile.publish(view)))
 
 
 def wait_soon(view: View) -> Plan:
+    """Changes nothing but the member key, and runs the next cycle in a moment."""
     return replace(reconcile.quiet(view), wake_in=SOON, wake_on_members=True)
 
 
 def wait_for_retry(view: View) -> Plan:
+    """Waits until the job that has failed may be tried again."""
     retries = view.recall(Retries)
-    left = max(0.05, retries.retry_at - view.now)
+    time_left = max(0.05, retries.retry_at - view.now)
     failure = Failure.parse(retries.last_failure).message  # the hint is among the member's problems
-    return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {show_duration(left)}")
+    return replace(reconcile.quiet(view), wake_in=time_left, reason=f"{failure}; next try in {show_duration(time_left)}")
 
 
 # --- the leader lock ---------------------------------------------------------------------------------------------------
@@ -76,15 +79,18 @@ def wait_for_retry(view: View) -> Plan:
 def acquire_lock(view: ReadView) -> Plan:
     """Acquires the leader lock, if nothing that the decision rests on has changed since it was read.
 
-    This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
+    That also arms the fence, so its remembered state is dropped, and the next cycle sets it again. A handover that has
+    failed is forgotten.
     """
-    held = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
-    return Plan((held,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
+    acquire = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
+    return Plan((acquire,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
 
 
 def take_over(view: ReadView) -> Plan:
-    """Takes over, as a member that the others know. They ask only those with a key, so without one it would be passed over
-    while the DCS refuses the lock, as during a lock delay of Consul.
+    """Acquires the leader lock and promotes the server. If this member has no key in the DCS, it writes that first.
+
+    The others ask only members that have a key. Without one, this member would be passed over while the DCS refuses the
+    lock, as during a lock delay of Consul.
     """
     plan = _acquire_and_promote(view)
     last_site = view.cluster.status.current_site
@@ -95,49 +101,53 @@ def take_over(view: ReadView) -> Plan:
 
 
 def _disarm_after_cancelled_promotion(view: View) -> reconcile.Effects:
-    """The DCS may refuse the lock for longer than the lost lease lasts, and the fence would then stop this standby."""
+    """Disarms the fence if a promotion was just cancelled.
+
+    The DCS may refuse the lock for longer than the lost lease lasts, and the fence would then stop this standby.
+    """
     ended = view.ended
     was_cancelled = ended is not None and isinstance(ended.job, Promote) and not ended.ok and not ended.irrevocable
     return reconcile.fence(view, armed=False) if was_cancelled else ()
 
 
 def _acquire_and_promote(view: ReadView) -> Plan:
-    """Acquires the leader lock and promotes the server. Creates the slots for the future standbys before they connect. No
-    member of a standby cluster is promoted.
+    """Acquires the leader lock, promotes the server, and creates the slots of its standbys before they connect.
+
+    No member of a standby cluster is promoted.
     """
     if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.take_over_standby_cluster(view)
-    change = slot_changes.plan(view, leading=True)
-    ahead = SlotPlan(create=change.create, notes=logical_slots.warning(view))
-    arranged: reconcile.Effects = (SetSlots(ahead),) if ahead != SlotPlan() else ()
+    slot_plan = slot_changes.plan(view, leading=True)
+    new_slots = SlotPlan(create=slot_plan.create, notes=logical_slots.warning(view))
+    slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
     memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
     if view.settings.synchronous:
         return reconcile.add(
-            sync_actions.take_over_with_sync(view, HoldLease(reconcile.election_revisions(view)), memory), *arranged
+            sync_actions.take_over_with_sync(view, HoldLease(reconcile.election_revisions(view)), memory), *slot_effects
         )
-    held = (HoldLease(reconcile.election_revisions(view)), *reconcile.close_replaced_request(view))
-    return Plan((*held, *timeline_claim.claim_and_promote(view), *arranged), memory)
+    lock_effects = (HoldLease(reconcile.election_revisions(view)), *reconcile.close_replaced_request(view))
+    return Plan((*lock_effects, *timeline_claim.claim_and_promote(view), *slot_effects), memory)
 
 
 def adopt(view: ReadView) -> Plan:
-    """Makes a running primary, or a standby cluster's first clone, the first leader: writes the key, then identifier and
-    settings.
+    """Makes a running primary, or the first clone of a standby cluster, the first leader.
 
-    In this order, as a cluster that is known and has no leader may be taken over by a standby while its primary runs.
+    It acquires the leader lock before it records the system identifier and the settings. In a recorded cluster without a
+    leader, a standby could take over while the primary runs.
     """
-    keys = {key: view.cluster.revision(key) for key in ("sync", "failover")}
-    open_ = view.server.phase is not Phase.STANDBY
-    held = HoldLease(keys, arm=open_, writable=open_)
-    return Plan((held, *reconcile.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
+    revisions = {key: view.cluster.revision(key) for key in ("sync", "failover")}
+    may_accept_writes = view.server.phase is not Phase.STANDBY
+    acquire = HoldLease(revisions, arm=may_accept_writes, writable=may_accept_writes)
+    return Plan((acquire, *reconcile.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
 def reclaim(view: ReadView) -> Plan:
     """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
     if failsafe.renewal_expected(view):
         return replace(wait_soon(view), reason="once the DCS has renewed the lease")
-    harmless = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
+    is_standby_leader = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
     writable = view.server.phase is Phase.PRIMARY
-    claim = ReclaimLease(view.cluster.revision("leader"), arm=not harmless, writable=writable)
+    claim = ReclaimLease(view.cluster.revision("leader"), arm=not is_standby_leader, writable=writable)
     return Plan((claim,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
@@ -148,19 +158,20 @@ def release(view: ReadView) -> Plan:
 
 
 def close_failover_request(view: ReadView) -> Plan:
+    """Closes a request that this leader cannot fulfil, and says why."""
     why = takeover.refusal(view) or ""
     plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
     return reconcile.add(plan, *failover_requests.close(view, why), reason=why)
 
 
 def lead(view: ReadView) -> Plan:
-    """All is well: reconciliation, and another cycle when a scheduled request is due."""
+    """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
     plan = reconcile.leading(view)
     return replace(plan, wake_in=min(filter(None, (failover_requests.seconds_until_due(view), plan.wake_in)), default=None))
 
 
 def lead_soon(view: ReadView) -> Plan:
-    """The same, with another cycle in a moment."""
+    """Continues as the leader while a candidate catches up, and runs the next cycle in a moment."""
     reason = takeover.explain(view, view.cluster.failover_request)
     return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
 
@@ -187,20 +198,22 @@ def stop_now(view: View) -> Plan:
 
 
 def start_standby(view: View) -> Plan:
+    """Starts the server as a standby, of the leader if there is one."""
     if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.start(view)
-    upstream = upstreams.standby_conf(view)
-    plan = start(view, StartStandby(conf=upstream))
+    conf = upstreams.standby_conf(view)
+    plan = start(view, StartStandby(conf=conf))
     if sync_release.release_needed(view):
         # Commits wait for this server: the leader is notified at once that it is gone, and not by a timeout.
         plan = replace(plan, effects=(*reconcile.publish(view), *plan.effects))
-    return replace(plan, reason=f"following {upstream.upstream.name}" if upstream.upstream else "without an upstream")
+    return replace(plan, reason=f"following {conf.upstream.name}" if conf.upstream else "without an upstream")
 
 
 def restart_in_place(view: ReadView) -> Plan:
-    """Starts a primary as such. Starts a standby's data in recovery first; a later cycle promotes it.
+    """Starts the leader's server again. A former primary starts as a primary.
 
-    So does data that may be stale. It gets the WAL that the archive still has, and a timeline of its own.
+    A standby's data starts in recovery, and a later cycle promotes it. So does data that may be stale, because it then gets
+    the WAL that the archive still has, and a timeline of its own.
     """
     if divergence.was_primary(view.server.control) and not own_data.needs_new_timeline(view):
         return start_primary(view)
@@ -214,27 +227,30 @@ def start_in_recovery(view: View) -> Plan:
 
 def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
-    closed: reconcile.Effects = ()
+    close_request: reconcile.Effects = ()
     if was_read(view) and failover_requests.handing_over(view):
-        closed = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
-    guarded = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
+        close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
+    preparation = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
-    return Plan((*guarded, StartJob(job)), view.memory.put(Handover()))
+    return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
 
 
 def restart(view: View) -> Plan:
+    """Restarts the server in the role that it has."""
     return restart_as(view, primary=view.server.phase is Phase.PRIMARY)
 
 
 def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
-    """Starts the server again, as a primary or as a standby; `at_once` if it serves no clients."""
+    """Restarts the server as a primary or as a standby. `at_once` stops a server without clients immediately."""
     request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
     conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
     timeout = request.timeout or view.settings.primary_start_timeout or 300
-    stop = view.settings.stop_timeout if primary else timeout
-    firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
+    stop_timeout = view.settings.stop_timeout if primary else timeout
+    timeout_is_firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
     standbys = view.cluster.sync.standbys if primary and not request.timeout and was_read(view) else ()
-    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, firm=firm, at_once=at_once, standbys=standbys)
+    job = Restart(
+        conf=conf, timeout=timeout, stop_timeout=stop_timeout, firm=timeout_is_firm, at_once=at_once, standbys=standbys
+    )
     return start(view, job, keep_fence=primary)
 
 
@@ -242,33 +258,37 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
 
 
 def wait_for_server(view: View) -> Plan:
-    standing = view.server.phase is Phase.STANDBY and view.now < view.recall(Retries).retry_at
-    return wait_for_retry(view) if standing else wait_soon(view)
+    """Waits for the leader's server to come up, or for the next attempt to promote it."""
+    promotion_just_failed = view.server.phase is Phase.STANDBY and view.now < view.recall(Retries).retry_at
+    return wait_for_retry(view) if promotion_just_failed else wait_soon(view)
 
 
 def give_way(view: ReadView) -> Plan:
-    """Releases the leader lock, and does not acquire it again at once. If no member in `/sync` could take over, names others
-    there.
+    """Releases the leader lock, and does not acquire it again at once.
+
+    If no member in `/sync` could take over, it first names other members there.
     """
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
-    names = () if takeover.outcome(view).candidates else takeover.substitutes(view)
-    named = (name_candidates(view, names),) if names else ()
-    return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=giving_way.why_give_way(view) or "")
+    substitutes = () if takeover.outcome(view).candidates else takeover.substitutes(view)
+    sync_write = (name_candidates(view, substitutes),) if substitutes else ()
+    return replace(plan, effects=(*sync_write, *plan.effects), memory=memory, reason=giving_way.why_give_way(view) or "")
 
 
 def name_candidates(view: ReadView, names: tuple[str, ...]) -> WriteSync:
-    """Names them in `/sync`, which makes them eligible."""
+    """Returns the write that names these members in `/sync`, which makes them eligible."""
     return WriteSync(SyncState(view.me, tuple(sorted(names))), view.cluster.revision("sync"))
 
 
 def yield_to_substitutes(view: ReadView) -> Plan:
-    """Names them in `/sync` once the server here has replayed all that it has."""
-    plan, replayed = follow_soon(view), view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
-    return reconcile.add(plan, name_candidates(view, takeover.substitutes(view))) if replayed else plan
+    """Names the members with newer data in `/sync`, once the server here has replayed all WAL that it has."""
+    plan = follow_soon(view)
+    has_replayed_all = view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
+    return reconcile.add(plan, name_candidates(view, takeover.substitutes(view))) if has_replayed_all else plan
 
 
 def release_to_newer_data(view: ReadView) -> Plan:
+    """Releases the leader lock, because a member that is not up yet may have more WAL."""
     return replace(release(view), reason=awaited.describe(view))
 
 
@@ -303,6 +323,7 @@ def end_recovery(view: ReadView) -> Plan:
 
 
 def cancel_to_give_way(view: ReadView) -> Plan:
+    """Cancels a start or promotion that takes too long, so that another member can take over."""
     return replace(
         reconcile.add(reconcile.quiet(view), CancelJob("another member can take over")),
         reason=giving_way.why_give_way(view) or "",
@@ -313,18 +334,22 @@ def cancel_to_give_way(view: ReadView) -> Plan:
 
 
 def cancel(view: View) -> Plan:
+    """Cancels a job that would open the server for writes, because the lease is lost."""
     return reconcile.add(reconcile.quiet(view), CancelJob("the lease is lost"))
 
 
 def interrupt(view: View) -> Plan:
-    """Failsafe mode continues meanwhile. The end of the job starts the next cycle."""
-    agreed = view.failsafe_answers is not None and not view.failsafe_answers.refused
-    extended = failsafe.extend_lease(view) if agreed else ()
-    return Plan((*extended, CancelJob("the server needs the agent"), *reconcile.publish(view)), wake_in=SOON)
+    """Cancels the running job, whose end starts the next cycle. Failsafe mode continues meanwhile."""
+    all_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
+    extension = failsafe.extend_lease(view) if all_promised else ()
+    return Plan((*extension, CancelJob("the server needs the agent"), *reconcile.publish(view)), wake_in=SOON)
 
 
 def cancel_bootstrap(view: View) -> Plan:
-    """The cluster exists: this member hung for long, or the DCS had lost everything. The new server here has no fence."""
+    """Cancels the creation of a cluster that exists already.
+
+    This member has hung for long, or the DCS had lost everything. No fence would stop the new server here.
+    """
     return reconcile.add(reconcile.quiet(view), CancelJob("this cluster exists already"))
 
 
@@ -333,20 +358,26 @@ def cancel_for_reinit(view: View) -> Plan:
 
 
 def wait_ineligible(view: ReadView) -> Plan:
-    """The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So the
-    configuration is written even by an agent that knows no upstream, once the server's own is of no more use.
+    """Stays a standby, and reports why this member may not take over.
+
+    The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So even an agent that
+    knows no upstream writes the configuration, once the upstream that the server has is of no more use.
     """
-    blocker, plan = candidates.own_blocker(view), reconcile.following(view)
+    blocker = candidates.own_blocker(view)
+    plan = reconcile.following(view)
     leaderless_for = view.since(view.recall(Vacancy).since)
-    abandoned = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
-    conf = reconcile.conf(view, upstreams.standby_conf(view)) if abandoned and view.memory.conf is None else ()
+    upstream_is_gone = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
+    conf = reconcile.conf(view, upstreams.standby_conf(view)) if upstream_is_gone and view.memory.conf is None else ()
     return reconcile.add(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
 def wait_for_rivals(view: ReadView) -> Plan:
-    names, sync, own = ", ".join(candidates.rivals(view)), view.cluster.sync, candidates.standing(view)
-    reason = f"{names} should take over instead" if names else f"{max(0, own.votes)} of {sync.quorum} votes"
-    if not names and (missing := ", ".join(own.missing_voters)):
+    """Stays a standby, and reports which members go first, or which votes are missing."""
+    rivals = ", ".join(candidates.rivals(view))
+    sync = view.cluster.sync
+    standing = candidates.standing(view)
+    reason = f"{rivals} should take over instead" if rivals else f"{max(0, standing.votes)} of {sync.quorum} votes"
+    if not rivals and (missing := ", ".join(standing.missing_voters)):
         reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
         hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"
         view = replace(view, memory=view.memory._replace(needs_operator=f"{reason}; {hint}"))
@@ -354,6 +385,7 @@ def wait_for_rivals(view: ReadView) -> Plan:
 
 
 def wait_for_recovering(view: ReadView) -> Plan:
+    """Stays a standby while a member that may have more WAL still recovers, and notes when that wait began."""
     vacancy = view.recall(Vacancy)
     memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
     plan = reconcile.following(replace(view, memory=memory))
@@ -361,8 +393,12 @@ def wait_for_recovering(view: ReadView) -> Plan:
 
 
 def fetch_wal(view: ReadView) -> Plan:
-    """PostgreSQL connects to the source only when it has replayed all WAL that it has, so no query may hold that up."""
-    found, vacancy = catch_up.source(view), view.recall(Vacancy)
+    """Streams the missing WAL from a member that may not be promoted.
+
+    PostgreSQL connects to that source only when it has replayed all WAL that it has, so no query may hold up the replay.
+    """
+    found = catch_up.source(view)
+    vacancy = view.recall(Vacancy)
     assert found is not None
     source, upstream = found
     since = view.began(vacancy.fetching_since)
@@ -378,24 +414,29 @@ def fetch_wal(view: ReadView) -> Plan:
 
 
 def detach(view: View) -> Plan:
+    """Stops streaming from the former primary, so that the position here counts as a vote."""
     return replace(wait_soon(view), effects=reconcile.detach(view))
 
 
 def ask_again(view: ReadView) -> Plan:
+    """Runs the next cycle at once, to ask the members that have not noticed yet that the leader is gone."""
     names = ", ".join(candidates.unaware_members(view))
     return replace(reconcile.following(view), reason=names, wake_in=0.05)
 
 
 def follow(view: ReadView) -> Plan:
+    """Keeps the server a standby of the leader. Until it streams, cycles run more often."""
     leader = view.cluster.leader_name
-    unsettled = view.server.replication_state != "streaming" and not view.server.delayed_by
+    awaits_stream = view.server.replication_state != "streaming" and not view.server.delayed_by
     plan = reconcile.following(view)
-    return replace(plan, reason=f"leader {leader}", wake_in=1.0 if unsettled else None, wake_on_members=unsettled)
+    return replace(plan, reason=f"leader {leader}", wake_in=1.0 if awaits_stream else None, wake_on_members=awaits_stream)
 
 
 def unblock_replay(view: ReadView) -> Plan:
+    """Ends the queries that hold up the replay."""
     return reconcile.add(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
 
 
 def follow_soon(view: ReadView) -> Plan:
+    """Keeps the server a standby, and runs the next cycle in a moment."""
     return replace(reconcile.following(view), wake_in=SOON, wake_on_members=True)

@@ -1,4 +1,4 @@
-"""Actions in a paused cluster: disarm the fence, keep the leader key correct, leave the server alone."""
+"""In a paused cluster these actions disarm the fence, keep the leader key correct, and leave the server alone."""
 
 from dataclasses import replace
 
@@ -20,8 +20,9 @@ from pgctl.ha.types.view import ReadView, View, was_read
 
 
 def leave(view: ReadView) -> Plan:
-    """Disarms the fence, and keeps leader key and member key. Still points a standby at a new leader, and applies changed
-    settings.
+    """Leaves the server running or stopped as it is, disarms the fence, and keeps the leader key and the member key.
+
+    It still points a standby at a new leader, and applies changed settings.
     """
     if server_facts.holds_lock(view) and server_facts.primary(view):
         return reconcile.leading(view)
@@ -44,9 +45,12 @@ def leave_soon(view: ReadView) -> Plan:
 
 
 def wait_ineligible(view: ReadView) -> Plan:
-    """Clients wait meanwhile, and a vote may be missing only because its member has not yet seen the leader go."""
-    found = candidates.own_blocker_on_request(view)
-    return replace(leave_soon(view), reason=f"it {found.text}" if found else "")
+    """Reports why this member may not take over on the request, and asks again in a moment.
+
+    Clients wait meanwhile, and a vote may be missing only because its member has not yet seen the leader go.
+    """
+    blocker = candidates.own_blocker_on_request(view)
+    return replace(leave_soon(view), reason=f"it {blocker.text}" if blocker else "")
 
 
 def start_again(view: View) -> Plan:
@@ -58,16 +62,21 @@ def start_again(view: View) -> Plan:
 
 
 def refuse_request(view: View) -> Plan:
+    """Tells the operator why a restart or reinitialization cannot be carried out."""
     why = job_facts.why_impossible(view) or ""
     plan = leave(view) if was_read(view) else lead_actions.wait_soon(view)
     return replace(reconcile.add(plan, RefuseRequest(why)), reason=why)
 
 
 def close_failover_request(view: ReadView) -> Plan:
-    """Outside a pause the server would be started again; here an operator who accepts the loss requests a failover."""
+    """Closes the request of a switchover that would lose data, and leaves the server stopped.
+
+    Outside a pause the server would be started again. Here an operator who accepts the loss requests a failover.
+    """
     why = switchover.why_failed(view)
     return Plan(failover_requests.close(view, why), view.memory.put(Handover()), wake_in=0.0, reason=why)
 
 
 def release(view: ReadView) -> Plan:
+    """Releases the leader lock, and disarms the fence."""
     return Plan((ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False)))

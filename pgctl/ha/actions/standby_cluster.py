@@ -1,4 +1,4 @@
-"""What the leader of a standby cluster does.
+"""These are the actions of the leader of a standby cluster.
 
 Its server is a standby of the remote primary, and the upstream of the other members. As it accepts no writes, it needs no
 fence, and can release the leader lock without a stop, a promotion or a new timeline.
@@ -38,8 +38,8 @@ RETRY_QUICKLY_FOR = 10.0
 
 def take_over_standby_cluster(view: ReadView) -> Plan:
     """Acquires the leader lock, and does nothing else."""
-    held = HoldLease(reconcile.election_revisions(view), arm=False)
-    return Plan((*reconcile.fence(view, armed=False), held, *reconcile.close_replaced_request(view)), wake_in=0.0)
+    acquire = HoldLease(reconcile.election_revisions(view), arm=False)
+    return Plan((*reconcile.fence(view, armed=False), acquire, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
@@ -90,28 +90,31 @@ def clone_remote(view: View) -> Plan:
 
 def give_up(view: ReadView) -> Plan:
     """Releases the leader lock for a switchover. The server keeps streaming until it gets another upstream."""
-    named = takeover.chosen_candidate(view)
+    candidate = takeover.chosen_candidate(view)
     status = WriteStatus(member_key.status(view))
-    given = ReleaseLease(view.cluster.revision("leader"))
-    return Plan((status, given), view.memory.put(Handover(named)), wake_in=0.0, reason=f"for {named}")
+    release = ReleaseLease(view.cluster.revision("leader"))
+    return Plan((status, release), view.memory.put(Handover(candidate)), wake_in=0.0, reason=f"for {candidate}")
 
 
 def close_failover_request(view: ReadView) -> Plan:
+    """Closes a request that this leader cannot fulfil, and says why."""
     why = takeover.refusal(view) or ""
     return reconcile.add(keep(view), *failover_requests.close(view, why), reason=why)
 
 
 def wait_for_server(view: View) -> Plan:
+    """Waits for the server to come up, and warns if it needs WAL that no longer exists."""
     return replace(
         reconcile.quiet(view), wake_in=1.0, reason=_describe_missing_wal(view) or "", alarm=bool(view.missing_wal)
     )
 
 
 def wait_for_remote(view: ReadView) -> Plan:
-    """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
-    for_how_long, plan = view.since(view.recall(Progress).remote_lost_since), keep(view)
-    plan = replace(plan, wake_in=1.0 if for_how_long < RETRY_QUICKLY_FOR else plan.wake_in)
-    return replace(plan, reason=f"{_remote_address(view)}, for {show_duration(for_how_long)}: {_why_not_streaming(view)}")
+    """Stays up while the remote primary sends no WAL, and reports for how long, and why as far as that is known."""
+    lost_for = view.since(view.recall(Progress).remote_lost_since)
+    plan = keep(view)
+    plan = replace(plan, wake_in=1.0 if lost_for < RETRY_QUICKLY_FOR else plan.wake_in)
+    return replace(plan, reason=f"{_remote_address(view)}, for {show_duration(lost_for)}: {_why_not_streaming(view)}")
 
 
 def _describe_missing_wal(view: View) -> str | None:
@@ -153,11 +156,12 @@ def keep(view: ReadView) -> Plan:
 
 
 def _drop_abandoned_timelines(view: ReadView) -> reconcile.Effects:
-    """`/history` without the timelines that this cluster left when it went back to its remote's.
+    """Removes from `/history` the timelines that this cluster left when it went back to that of its remote primary.
 
     No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to take over.
     """
-    history, timeline = view.cluster.history, view.server.timeline
+    history = view.cluster.history
+    timeline = view.server.timeline
     if not timeline or view.server.replication_state != "streaming" or history.timeline <= timeline:
         return ()
     return (WriteHistory(timeline, history, view.settings.max_timelines_history),)
@@ -172,5 +176,5 @@ def _close_unanswered_request(view: ReadView) -> reconcile.Effects:
 
 
 def _remote_address(view: View) -> str:
-    found = remote_primary.upstream(view)
-    return f"{found.host}:{found.port}" if found else "the archive"
+    upstream = remote_primary.upstream(view)
+    return f"{upstream.host}:{upstream.port}" if upstream else "the archive"

@@ -1,7 +1,7 @@
-"""Actions of a switchover, by the leader: it stops its server cleanly, then releases the leader lock for a member with all
-WAL.
+"""These are the leader's actions in a switchover.
 
-`failover.switchover` says who that is, and why.
+It stops its server cleanly, and then releases the leader lock for a member that has all WAL. `failover.switchover` says
+which member that is, and why.
 """
 
 import math
@@ -28,23 +28,27 @@ POLL_AFTERWARDS = 0.5
 
 
 def step_aside(view: ReadView) -> Plan:
-    """First half of a switchover: a checkpoint while writes continue, then a fast stop. Keeps the lease.
+    """Begins a switchover with a checkpoint while writes continue, and then a fast stop. The leader keeps its lease.
 
     A leader that was just promoted first writes its timeline into `/history`, so that the next leader does not open it
     again.
     """
     request = view.cluster.failover_request or FailoverRequest()
-    back = request.restored_to
-    chosen = takeover.chosen_candidate(view)
-    stop = replace(stop_for(view, chosen, optional=request.switchover and not back), keep=bool(back))
-    sites = {member.site for member in view.cluster.members if member.name in (view.me, chosen)}
+    recovery_target = request.restored_to
+    candidate = takeover.chosen_candidate(view)
+    stop = replace(
+        stop_for(view, candidate, optional=request.switchover and not recovery_target), keep=bool(recovery_target)
+    )
+    sites = {member.site for member in view.cluster.members if member.name in (view.me, candidate)}
     stop = replace(stop, other_site=len(sites) > 1)
     if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
         stop = replace(stop, longest_replay=math.inf)
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
-    reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")
-    return Plan(effects, view.memory.put(Handover(chosen)), reason=reason)
+    reason = f"for {request.candidate or 'the most advanced standby'}" + (
+        f", recovered to {recovery_target}" if recovery_target else ""
+    )
+    return Plan(effects, view.memory.put(Handover(candidate)), reason=reason)
 
 
 def stop_for(view: View, candidate: str, *, optional: bool) -> Stop:
@@ -62,12 +66,12 @@ def stop_for(view: View, candidate: str, *, optional: bool) -> Stop:
 
 
 def cancel_preparation(view: ReadView) -> Plan:
-    """Reconciliation, and the end of a job that may wait long for a checkpoint or for the candidate."""
+    """Continues as the leader, and cancels the stop, which may still wait long for a checkpoint or for the candidate."""
     return reconcile.add(reconcile.leading(view), CancelJob("the switchover is no longer requested"))
 
 
 def switch_to_preferred(view: ReadView) -> Plan:
-    """Reconciliation, and a request for a switchover that the next cycle carries out."""
+    """Continues as the leader, and requests a switchover to the preferred member, which the next cycle carries out."""
     member = preferred.candidate(view)
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
@@ -85,7 +89,7 @@ def name_candidate(view: ReadView) -> Plan:
 
 
 def hand_over(view: ReadView) -> Plan:
-    """Second half: releases the leader lock once another member has all of the WAL. Disarms the fence.
+    """Completes a switchover: releases the leader lock once another member has all WAL, and disarms the fence.
 
     Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
     """
@@ -97,12 +101,13 @@ def hand_over(view: ReadView) -> Plan:
 
 def _await_last_wal(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
-    final, handover = member_key.final_status(view), view.recall(Handover)
-    reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsns.show(final.optime)}"
+    final_status = member_key.final_status(view)
+    handover = view.recall(Handover)
+    reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 
 
 def _publish_wal_end(view: ReadView) -> reconcile.Effects:
-    final = member_key.final_status(view)
-    return () if view.cluster.status.optime == final.optime else (WriteStatus(final),)
+    final_status = member_key.final_status(view)
+    return () if view.cluster.status.optime == final_status.optime else (WriteStatus(final_status),)

@@ -1,5 +1,6 @@
-"""The effects of rows about synchronous replication: to depose a lost leader, to acquire the leader lock with `/sync`,
-and to be released from synchronous replication before a stop.
+"""These actions belong to synchronous replication.
+
+They depose a leader whose host is lost, write `/sync` before a promotion, and have a standby released before it stops.
 """
 
 from dataclasses import replace
@@ -28,17 +29,20 @@ def depose(view: ReadView) -> Plan:
 
 
 def take_over_with_sync(view: ReadView, hold: HoldLease, memory: Memory) -> Plan:
-    """Acquires the leader lock, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
+    """Acquires the leader lock, writes `/sync`, and promotes the server.
+
+    If commits must wait for standbys, it only sets synchronous_standby_names, and a later cycle promotes the server.
+    """
     state = sync_promotion.promotion_sync_state(view)
     names = next_step.names_for(view, state)
-    taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
+    lock_effects = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
     if not names:
-        return Plan((*taken, *timeline_claim.claim_and_promote(view)), memory)
-    return Plan((*taken, *_set_sync_names(view, names)), memory, AT_ONCE)
+        return Plan((*lock_effects, *timeline_claim.claim_and_promote(view)), memory)
+    return Plan((*lock_effects, *_set_sync_names(view, names)), memory, AT_ONCE)
 
 
 def prepare_promotion(view: ReadView) -> Plan:
-    """The next step before a promotion: `/sync`, then the names that enforce it."""
+    """Takes the next step before a promotion: it writes `/sync`, or else the synchronous_standby_names that enforce it."""
     if not sync_promotion.sync_is_own(view):
         return Plan(
             (WriteSync(sync_promotion.promotion_sync_state(view), view.cluster.revision("sync")),), view.memory, AT_ONCE
@@ -55,18 +59,25 @@ def prepare_promotion(view: ReadView) -> Plan:
 def _promote(view: ReadView) -> Plan:
     warning = SlotPlan(notes=logical_slots.warning(view))
     warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
-    taken = (*reconcile.fence(view, armed=True), *reconcile.close_replaced_request(view), *next_step.rewrite_sync(view))
-    return Plan((*taken, *timeline_claim.claim_and_promote(view), *warned))
+    preparation = (
+        *reconcile.fence(view, armed=True),
+        *reconcile.close_replaced_request(view),
+        *next_step.rewrite_sync(view),
+    )
+    return Plan((*preparation, *timeline_claim.claim_and_promote(view), *warned))
 
 
 def prepare_and_promote(view: ReadView) -> Plan:
-    """The steps before a promotion, one in each cycle, and the promotion."""
+    """Takes one step of the preparation in each cycle, and promotes the server once `/sync` is its own and enforced."""
     ready = sync_promotion.sync_is_own(view) and sync_promotion.sync_state_enforced(view)
     return _promote(view) if ready else prepare_promotion(view)
 
 
 def _set_sync_names(view: View, names: str) -> reconcile.Effects:
-    """Without an upstream: its host may be lost, and a slot would be made there first."""
+    """Sets synchronous_standby_names on the standby that is about to be promoted.
+
+    It also removes the upstream, because that host may be lost, and a slot would be created there first.
+    """
     return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
 
 
@@ -74,6 +85,6 @@ def request_sync_release(view: View) -> Plan:
     """Asks the leader to let commits no longer wait for this standby. `/sync` shows when they do not."""
     since = view.began(view.recall(ReleaseRequest).since)
     timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
-    left = max(AT_ONCE, since + timeout - view.now)
+    time_left = max(AT_ONCE, since + timeout - view.now)
     plan = reconcile.quiet(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
-    return replace(plan, wake_in=left, reason=f"for at most {left:.0f} s")
+    return replace(plan, wake_in=time_left, reason=f"for at most {time_left:.0f} s")

@@ -1,4 +1,4 @@
-"""The claim to a timeline's number, made in the DCS before a promotion's point of no return. Pure.
+"""A member claims the number of its new timeline in the DCS before its promotion's point of no return.
 
 Invariant: no two members of a cluster ever open a timeline of the same number.
 
@@ -26,10 +26,10 @@ def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     timeline = next_timeline(view)
     job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.written_lsn(view))
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
-    plan = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
-    closed = () if plan is None else (WriteUpgrade(plan, view.cluster.revision("upgrade")),)
+    abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
+    close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)
     slots = slot_changes.before_promotion(view)
-    return (*closed, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
+    return (*close_upgrade, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
 
 
 def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:
@@ -38,13 +38,17 @@ def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:
 
 
 def next_timeline(view: View) -> int:
-    """The lowest number that is neither used nor claimed, as far as is known; 0 if this server's timeline is unknown."""
+    """Returns the timeline for a promotion of this server, or 0 if its present timeline is unknown."""
     return free_timeline(view) if view.server.timeline else 0
 
 
 def free_timeline(view: View) -> int:
-    """The same for data that is yet to be restored."""
-    cluster, own = view.cluster, view.server.timeline or 0
+    """Returns a timeline above all that are known to be used or claimed, or 0 if the DCS was not read.
+
+    The server's own timeline may be unknown, as for data that is yet to be restored.
+    """
+    cluster = view.cluster
+    own = view.server.timeline or 0
     if cluster is None:
         return 0
     others = [member.timeline or 0 for member in cluster.members] + [peer.timeline or 0 for peer in view.peers or ()]

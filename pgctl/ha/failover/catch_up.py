@@ -1,4 +1,4 @@
-"""Fetches the last WAL from a member that may not be promoted, before this one is. Pure.
+"""This module lets a candidate fetch the last WAL from a member that may not be promoted. It does no I/O.
 
 A member tagged nofailover can have commits that no candidate has. A candidate streams from it first. With asynchronous
 replication that saves commits, and it may take `failover_catchup_timeout`. A candidate that could not be promoted without
@@ -17,13 +17,15 @@ from pgctl.model.server.server_state import Phase
 
 
 def source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
-    """The member to stream from now, with its server; None if there is none, or the time is over."""
-    own = candidates.standing(view)
-    if own.source is None or view.server.phase is not Phase.STANDBY or candidates.race_backoff_left(view) > 0:
+    """Returns the member to fetch WAL from now, and its server. Returns None if there is none, or the time is over."""
+    standing = candidates.standing(view)
+    donor = standing.source
+    if donor is None or view.server.phase is not Phase.STANDBY or candidates.race_backoff_left(view) > 0:
         return None
-    over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
-    if over and own.blocker is None and own.elected and all(each.name != own.source.name for each in awaited.members(view)):
+    time_is_over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
+    wins_without_that_wal = standing.blocker is None and standing.elected
+    if time_is_over and wins_without_that_wal and all(peer.name != donor.name for peer in awaited.members(view)):
         return None
-    member = view.cluster.member(own.source.name)
+    member = view.cluster.member(donor.name)
     upstream = upstreams.upstream_of(view, member, slot=False) if member is not None else None
-    return None if upstream is None else (own.source, upstream)
+    return None if upstream is None else (donor, upstream)

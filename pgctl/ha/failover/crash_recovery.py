@@ -1,4 +1,4 @@
-"""How long a leader waits for its own server before another may take over, and when it has crashed too often. Pure.
+"""This module says how long a leader waits for its own server, and when that has crashed too often. It does no I/O.
 
 A crashed primary that comes back in place loses nothing, and others can only take over what they have received. So it is
 started at once, and others take over when that has not helped:
@@ -32,29 +32,32 @@ from pgctl.model.wal import replay
 from pgctl.primitives.units import Instant
 
 MAX_STARTS = 3
-MAX_CRASHES, CRASH_WINDOW = 3, 300.0
+MAX_CRASHES = 3
+CRASH_WINDOW = 300.0
+"""A server must not crash MAX_CRASHES times within this many seconds."""
 SHORT_START_TIMEOUT = 10.0
+"""A server has at most this many seconds to come up where a failover loses nothing."""
 FAILOVER_DURATION = 0.7
-"""Seconds, about as long as a failover takes."""
+"""A failover takes about this many seconds."""
 MUCH_WAL = 64 * 1024**2
 """Bytes since the last checkpoint, which no server replays and writes out within FAILOVER_DURATION seconds."""
 _SLIGHT_BACKLOG = 1024**2
 DEFAULT_START_TIMEOUT = Settings().primary_start_timeout
-"""For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
+"""A promotion has this many seconds if `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
 """Seconds that others have to acquire the leader lock that this member released, before it may acquire it again."""
 NOT_UP = (Phase.DOWN, Phase.STARTING)
 
 
 class Downtime(NamedTuple):
-    """What has become of the leader's server."""
+    """The leader remembers this about the crashes of its server, and the time for which that has not been a primary."""
 
     primary_up: bool = False
     """At the last probe it was a primary."""
     since: Instant | None = None
-    """Since when it has not been."""
+    """It has not been a primary since this time."""
     crashes: tuple[Instant, ...] = ()
-    """When it crashed, not long ago."""
+    """It crashed at these times within CRASH_WINDOW."""
     giving_way: bool = False
     """This member stopped it so that another member can take over."""
     gave_up_at: Instant | None = None
@@ -64,40 +67,44 @@ class Downtime(NamedTuple):
 
 
 def observe(view: View) -> Downtime:
-    """A server that a job has stopped did not crash. No time runs in a pause, or before the first promotion."""
-    last, phase = view.recall(Downtime), view.server.phase
+    """Returns the memory of the server's downtime and crashes for this cycle.
+
+    A server that a job has stopped did not crash. No downtime is counted in a pause, or before the member is the leader.
+    """
+    last = view.recall(Downtime)
+    phase = view.server.phase
     if view.another_leads:
         last = last._replace(gave_up_at=None)
     if not (view.lease.held or view.leads) or view.settings.pause:
         return Downtime(gave_up_at=last.gave_up_at)
-    unpromoted = phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None
-    if phase not in NOT_UP and not unpromoted:
-        up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
-        return last._replace(primary_up=up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
+    awaits_promotion = phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None
+    if phase not in NOT_UP and not awaits_promotion:
+        primary_up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
+        return last._replace(primary_up=primary_up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
     job = view.job
-    deliberate = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
+    stopped_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
     crashes = tuple(at for at in last.crashes if view.now - at <= CRASH_WINDOW)
-    if last.primary_up and not deliberate and not unpromoted:
+    if last.primary_up and not stopped_by_job and not awaits_promotion:
         crashes = (*crashes, view.now)
     if last.since is None:
         control = view.server.control
         is_unclean = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
-        last = last._replace(needs_recovery=is_unclean and not deliberate and not view.server.standby_signal)
+        last = last._replace(needs_recovery=is_unclean and not stopped_by_job and not view.server.standby_signal)
     return last._replace(primary_up=False, since=view.began(last.since), crashes=crashes)
 
 
 def start_timeout(view: View) -> float:
-    """Seconds that the server has to come up."""
+    """Returns the seconds that the server has to come up, or to be promoted."""
     limit = view.settings.primary_start_timeout
     if view.server.phase is Phase.STANDBY:
         return max(SHORT_START_TIMEOUT, limit or DEFAULT_START_TIMEOUT)
     control = view.server.control
-    copied = view.server.standby_signal and control is not None and control.incomplete
-    return min(limit, SHORT_START_TIMEOUT) if view.settings.synchronous or copied else limit
+    is_inconsistent_clone = view.server.standby_signal and control is not None and control.incomplete
+    return min(limit, SHORT_START_TIMEOUT) if view.settings.synchronous or is_inconsistent_clone else limit
 
 
 def overdue(view: View) -> bool:
-    """Whether the server should be up by now."""
+    """Returns whether the server should be up by now."""
     since = view.recall(Downtime).since
     return since is not None and view.now - since >= start_timeout(view)
 
@@ -113,6 +120,7 @@ def failover_quicker_in(view: View) -> float | None:
 
 
 def has_much_to_recover(view: View) -> bool:
+    """Returns whether crash recovery has so much WAL to replay that a failover is certainly quicker."""
     return _wal_to_recover(view) >= MUCH_WAL
 
 
@@ -128,14 +136,15 @@ def _wal_to_recover(view: View) -> int:
 
 
 def promotion_overdue(view: View) -> bool:
-    """Whether this member is the leader, and its server should have been promoted by now, or cannot be."""
-    leads_standby = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
-    return leads_standby and (overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
+    """Returns whether this member is the leader, and its promotion takes too long or has failed too often."""
+    awaits_promotion = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
+    return awaits_promotion and (overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
 
 
 def lets_others_lead(view: View) -> bool:
-    """Whether this member has just released the leader lock. Others see the tag nofailover meanwhile, and do not wait for
-    it.
+    """Returns whether this member has just released the leader lock because its server did not come up.
+
+    The other members see the tag nofailover meanwhile, so they do not wait for it.
     """
-    since = view.recall(Downtime).gave_up_at
-    return since is not None and view.now - since < OTHERS_FIRST
+    gave_up_at = view.recall(Downtime).gave_up_at
+    return gave_up_at is not None and view.now - gave_up_at < OTHERS_FIRST

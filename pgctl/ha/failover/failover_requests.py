@@ -1,4 +1,4 @@
-"""A request for a switchover or failover in this view: whether it is due, and whether it is fulfilled. Pure."""
+"""This module says whether the open request for a switchover or failover is due, or fulfilled. It does no I/O."""
 
 from typing import NamedTuple
 
@@ -12,21 +12,26 @@ GRACE = 10.0
 
 
 class DueRequest(NamedTuple):
-    """The revision of the open request, and when it was first found due: a moment more may make it possible."""
+    """The agent remembers the revision of the open request, and when it first found it due.
+
+    A request that is not possible at once gets a moment from then on, in which its candidate can catch up.
+    """
 
     revision: int = 0
     since: Instant | None = None
 
 
 class Handover(NamedTuple):
-    """The member for which this leader stops, empty for any; None while it does not hand over."""
+    """A leader remembers this while it stops its server so that another member can take over."""
 
     target: str | None = None
+    """This member is to take over. It is empty if any member may, and None while the leader does not hand over."""
     offered: Instant | None = None
-    """Since when `/status` says where its WAL ends."""
+    """Since this time `/status` says where the leader's WAL ends."""
 
 
 def observe(view: View) -> DueRequest:
+    """Returns the memory of the due request for this cycle. A request that was written again counts as a new one."""
     last = view.recall(DueRequest)
     if not was_read(view):
         return last
@@ -37,42 +42,44 @@ def observe(view: View) -> DueRequest:
 
 
 def observe_handover(view: View) -> Handover:
-    """It is over when another member is the leader, or when the server could not be stopped for it."""
-    not_stopped = view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok
-    return Handover() if view.another_leads or not_stopped else view.recall(Handover)
+    """Returns the memory of the handover. It ends when another member is the leader, or the server could not be stopped."""
+    stop_failed = view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok
+    return Handover() if view.another_leads or stop_failed else view.recall(Handover)
 
 
 def handing_over(view: View) -> bool:
+    """Returns whether this member stops, or has stopped, its server so that another member can take over."""
     return view.recall(Handover).target is not None
 
 
 def close(view: ReadView, reason: str = "") -> tuple[CloseFailoverRequest, ...]:
-    """Closes the open request, if there is one, as fulfilled or for this reason."""
+    """Returns the effect that closes the open request, if there is one. Without a reason it counts as fulfilled."""
     request = view.cluster.failover_request
     return () if request is None else (CloseFailoverRequest(request, view.cluster.revision("failover"), reason),)
 
 
 def seconds_until_due(view: ReadView) -> float:
-    """Seconds until the open request is due; 0 when it is due or carries no time."""
+    """Returns the seconds until the open request is due, or 0 if it is due or not scheduled."""
     request = view.cluster.failover_request
-    at = request.scheduled_at if request is not None else None
-    return 0.0 if at is None else max(0.0, at.timestamp() - view.wall)
+    scheduled_at = request.scheduled_at if request is not None else None
+    return 0.0 if scheduled_at is None else max(0.0, scheduled_at.timestamp() - view.wall)
 
 
 def due(view: ReadView) -> bool:
+    """Returns whether there is an open request whose time has come."""
     request = view.cluster.failover_request
     return request is not None and not request.schedule_error and seconds_until_due(view) == 0
 
 
 def handover_near(view: View) -> bool:
-    """Whether another leader is to hand over within a loop: it will ask for this server's position."""
+    """Returns whether another leader will hand over within `loop_wait`, and so will ask for this server's position."""
     if not was_read(view) or view.cluster.failover_request is None:
         return False
     return view.another_leads and seconds_until_due(view) <= view.settings.loop_wait
 
 
 def fulfilled(view: ReadView) -> bool:
-    """Whether a due request is fulfilled: the leader that it names is no longer the leader, or its candidate is."""
+    """Returns whether a due request is fulfilled, now that this member is the leader."""
     request = view.cluster.failover_request
     if request is None or not due(view):
         return False

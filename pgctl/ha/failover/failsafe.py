@@ -1,4 +1,4 @@
-"""Failsafe mode, in which a leader continues without the DCS: whom to ask, when, and what their answers allow. Pure.
+"""This module decides on failsafe mode, in which a leader continues without the DCS. It does no I/O.
 
 Invariant: while a member believes that it is the leader by promises, no other member creates the leader key.
 
@@ -63,13 +63,13 @@ from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
 from pgctl.primitives.units import Instant
 
 ASK_BELOW_TTL_SHARE = 2 / 3
-"""Of the ttl: with less than this left of the lease the members are asked."""
+"""The leader asks the members once less than this share of the TTL is left of its lease."""
 _ANSWERS_WITHIN = 2.0
 """Seconds within which a leader that has released the leader lock says so."""
 
 
 class Topology(NamedTuple):
-    """What this leader has written into `/failsafe`."""
+    """The leader remembers what it has written into `/failsafe`, because it must ask every member that may be listed."""
 
     stored: Mapping[str, str] | None = None
     """The value in the DCS, once this leader has written it."""
@@ -80,8 +80,9 @@ class Topology(NamedTuple):
 
 
 def observe(view: View) -> Topology:
-    """A write without an answer may still arrive, until the key has changed since."""
-    cluster, last = view.cluster, view.recall(Topology)
+    """Returns the memory of `/failsafe` for this cycle. An unanswered write may still arrive until the key has changed."""
+    cluster = view.cluster
+    last = view.recall(Topology)
     if cluster is None or view.lease.failsafe:
         return last
     if not view.leads:
@@ -92,13 +93,13 @@ def observe(view: View) -> Topology:
 
 
 def after_failure(before: Topology, after: Topology) -> Topology:
-    """What is known when a cycle that wanted to go from `before` to `after` was interrupted."""
+    """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `after` was interrupted."""
     tried = (after.stored or {}) if after.stored is not before.stored else {}
     return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
 
 
 def topology(view: ReadView) -> dict[str, str]:
-    """`/failsafe` as the leader should write it: itself, and every member that can be asked."""
+    """Returns `/failsafe` as the leader should write it, with itself and every member that has an API URL."""
     members = view.cluster.members
     named: dict[str, str] = {member.name: member.api_url for member in members if member.api_url}
     return {**named, view.me: view.host.api_url}
@@ -114,13 +115,14 @@ def due(view: View, lease_left: float) -> bool:
     settings = view.settings
     if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
         return lease_left > 0
-    below = max(ASK_BELOW_TTL_SHARE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
-    return 0 < lease_left < below
+    threshold = max(ASK_BELOW_TTL_SHARE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
+    return 0 < lease_left < threshold
 
 
 def usable(view: View) -> bool:
-    """Whether the mode is on, and `/failsafe` names this leader. A standby cluster's leader accepts no writes and needs no
-    promise.
+    """Returns whether failsafe mode is on, and `/failsafe` names this leader.
+
+    The leader of a standby cluster accepts no writes, so it needs no promises.
     """
     if remote_primary.standby_cluster(view) is not None:
         return False
@@ -128,6 +130,7 @@ def usable(view: View) -> bool:
 
 
 def _possibly_listed(view: View) -> dict[str, str]:
+    """Returns the API URL of each member that `/failsafe` lists, or may list after an unanswered write."""
     written = view.recall(Topology)
     return {**(written.stored or {}), **written.tried}
 
@@ -140,46 +143,50 @@ def members_to_ask(view: View) -> AskMembers:
 
 
 def extend_lease(view: View) -> tuple[ExtendLease, ...]:
-    """If all members accepted in one round, this member stays the leader until a ttl after it was sent."""
-    return (
-        (ExtendLease(Instant(view.failsafe_answers.sent + view.settings.ttl)),) if view.failsafe_answers is not None else ()
-    )
+    """Returns the effect that extends the lease to one TTL after the members were asked. All of them must have accepted."""
+    answers = view.failsafe_answers
+    if answers is None:
+        return ()
+    return (ExtendLease(Instant(answers.sent + view.settings.ttl)),)
 
 
 def renewal_expected(view: View) -> bool:
-    """Whether the DCS is back, but its lease ends soon unless the next renewal comes, while the promises last.
+    """Returns whether the leader should wait for the next renewal before it reclaims the leader lock.
 
-    A key taken over now would end with that lease, and the primary would be stopped. The next renewal comes within a quarter
-    of the ttl.
+    That is so if the DCS is back and the promises still last, but the lease in the DCS ends soon. A lock that is reclaimed
+    now would end with that lease, and the primary would be stopped. The next renewal comes within a quarter of the TTL.
     """
-    session, nearly_out = view.lease.session, view.now + 2 * view.margin
-    if not view.lease.failsafe or session is None or view.lease.deadline <= nearly_out:
+    dcs_lease_end = view.lease.session
+    earliest_safe_end = view.now + 2 * view.margin
+    if not view.lease.failsafe or dcs_lease_end is None or view.lease.deadline <= earliest_safe_end:
         return False
-    return session < nearly_out + view.settings.ttl / 4
+    return dcs_lease_end < earliest_safe_end + view.settings.ttl / 4
 
 
 def topology_void(view: ReadView) -> bool:
-    """Whether no member can still be the leader without the DCS, so that one that `/failsafe` leaves out may take over.
+    """Returns whether no member can still be the leader in failsafe mode, so that an unlisted member may take over.
 
-    None is if every member that `/failsafe` names answers that it is not, or one of them is sure that it has promised
-    nothing. After a ttl without a leader that is enough: else a member that came back when the leader had gone could never
-    take over.
+    That is proven if every member in `/failsafe` answers that it is neither a primary nor bound by a promise, or if one of
+    them is sure that it has promised nothing. The proof is accepted after one TTL without a leader. Otherwise a member that
+    came back after the leader had gone could never take over.
     """
     if vacancy.duration(view) <= view.settings.ttl:
         return False
-    named = view.cluster.failsafe_members.keys()
-    harmless = {peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and not peer.failsafe}
-    return named <= harmless.keys() or any(peer.unbound for name, peer in harmless.items() if name in named)
+    listed = view.cluster.failsafe_members.keys()
+    free_standbys = {
+        peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and not peer.failsafe
+    }
+    return listed <= free_standbys.keys() or any(peer.unbound for name, peer in free_standbys.items() if name in listed)
 
 
 def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
-    """Whether this member has seen that there is no leader, and is sure that no promise of its own stands `now`."""
+    """Returns whether this member has seen that there is no leader, and is sure that it is bound by no promise `now`."""
     leaderless = view.cluster is not None and view.cluster.leader is None
     return leaderless and view.settings.failsafe_mode and promise is not None and promise.end(view.settings) <= now
 
 
 def promised(view: View) -> bool:
-    """Whether this member, or another that answers, has promised a leader without the DCS not to take over."""
+    """Returns whether this member, or another that answers, has promised a leader in failsafe mode not to take over."""
     others_are_bound = any(peer.reachable and peer.failsafe for peer in view.peers or ())
     return promise_left(view) > 0 or (others_are_bound and not just_released(view))
 
@@ -206,7 +213,7 @@ def promised_leader(view: View) -> PeerStatus | None:
 
 
 def promise_left(view: View) -> float:
-    """Seconds for which this member has promised not to take over, or may have before it started."""
+    """Returns the seconds for which this member has promised not to take over, or may have before its agent started."""
     promise = view.promise
     if promise is None or (promise.ping is None and former_leader_gave_up(view)):
         return 0.0
@@ -220,6 +227,6 @@ def release_expected(view: View) -> bool:
 
 
 def former_leader_gave_up(view: View) -> bool:
-    """Whether the last leader answers that it is no longer the leader, not even in failsafe mode."""
+    """Returns whether the former leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
     return former is not None and former.has_probed and not former.primary and not former.failsafe

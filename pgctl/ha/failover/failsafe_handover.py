@@ -153,9 +153,10 @@ def sync_with_candidate(view: ReadView) -> SyncState | None:
 
 
 def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
-    """Consul's catalog cannot name a primary that does not reach Consul, so clients that ask it have none.
+    """Returns a request for a switchover if clients find the primary through Consul's catalog, and it is missing there.
 
-    The leader gets half a ttl to return, as after an outage of all of Consul. An attempt that has failed is not repeated.
+    The catalog cannot name a primary that does not reach Consul. The leader gets half a TTL to return, as after an outage of
+    all of Consul. An attempt that has failed is not repeated.
     """
     leader = _failsafe_leader(view)
     if leader is None or not leader.primary or not view.host.registers_service or view.cluster.failover_request is not None:
@@ -189,6 +190,7 @@ def _leader_report(view: ReadView) -> HandoverReport:
 
 
 def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+    """Returns the members that could take over from the leader in failsafe mode on that request, best first."""
     statuses = _statuses(view)
     return election.eligible(
         election.of_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values(), assume
@@ -196,6 +198,7 @@ def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.
 
 
 def _cluster_with_failsafe_leader(view: ReadView) -> Cluster:
+    """Returns the cluster as it would be if the leader in failsafe mode still held the leader lock."""
     leader = failsafe.promised_leader(view)
     assert leader is not None
     return election.led_by(view.cluster, leader.name)

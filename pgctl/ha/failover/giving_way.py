@@ -1,4 +1,7 @@
-"""Decides whether a leader whose server is not up lets another member take over. Pure. `crash_recovery` has the limits."""
+"""This module decides whether a leader whose server is not up lets another member take over. It does no I/O.
+
+`crash_recovery` has the time limits.
+"""
 
 from pgctl.ha.failover import crash_recovery, takeover
 from pgctl.ha.failover.crash_recovery import MAX_CRASHES, MAX_STARTS, Downtime
@@ -37,8 +40,9 @@ def recovery_overdue(view: ReadView) -> bool:
 
 
 def why_give_way(view: ReadView) -> str | None:
-    """Why another member should be the leader, if one can; None while waiting is better."""
-    retries, downtime = view.recall(Retries), view.recall(Downtime)
+    """Returns why another member should take over if one can, or None while waiting for the server here is better."""
+    retries = view.recall(Retries)
+    downtime = view.recall(Downtime)
     crashes = downtime.crashes
     if retries.start_failures >= MAX_STARTS:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
@@ -64,12 +68,13 @@ def _start_timeout(view: ReadView) -> float:
 
 
 def _winner(view: ReadView) -> PeerStatus | None:
+    """Returns the member that would win the election if this one released the leader lock."""
     first = takeover.outcome(view).candidates[:1]
     return next((peer for peer in view.peers or () if peer.name in first), None)
 
 
 def _failover_does_harm(view: ReadView) -> bool:
-    """Returns whether the members' answers show that it would lose what crash recovery keeps, or that commits would wait."""
+    """Returns whether a failover is known to lose what crash recovery keeps, or to leave commits waiting for a standby."""
     winner = _winner(view)
     if winner is None:
         return False

@@ -1,4 +1,4 @@
-"""Remembers what the primary here had while it served, because a crashed server cannot be asked. Pure."""
+"""This module remembers what the primary had while it served, because a crashed server cannot be asked. It does no I/O."""
 
 from typing import NamedTuple
 
@@ -11,6 +11,8 @@ from pgctl.model.server.server_state import Phase, Postmaster
 
 
 class LastPrimary(NamedTuple):
+    """The agent remembers this from the last cycle in which its primary answered."""
+
     report: MemberReport = NO_REPORT
     """It has the fields that `promotion_losses` reads. They are None until this agent has seen them."""
     followers: frozenset[str] = frozenset()
@@ -20,6 +22,7 @@ class LastPrimary(NamedTuple):
 
 
 def observe(view: View) -> LastPrimary:
+    """Returns the memory of the primary for this cycle. It is forgotten once the server is a standby."""
     server = view.server
     last = view.recall(LastPrimary)
     known = as_last_read(view)
@@ -45,11 +48,13 @@ def observe_crashes(view: View) -> BackendCrashes:
         crashes = own.backend_crashes
     if crashes.times and not crash_series.is_recent(crashes.last, view.wall) and not crash_series.counts(cluster, view.wall):
         crashes = BackendCrashes()
-    before = view.recall(LastPrimary).postmaster
-    present = view.server.postmaster
-    has_survived = (
-        before is not None and present is not None and (before.pid, before.started) == (present.pid, present.started)
+    last_postmaster = view.recall(LastPrimary).postmaster
+    postmaster = view.server.postmaster
+    postmaster_survived = (
+        last_postmaster is not None
+        and postmaster is not None
+        and (last_postmaster.pid, last_postmaster.started) == (postmaster.pid, postmaster.started)
     )
-    if has_survived and view.server.phase is Phase.STARTING:
+    if postmaster_survived and view.server.phase is Phase.STARTING:
         return BackendCrashes(crashes.times + 1, round(view.wall, 3))
     return crashes

@@ -1,4 +1,4 @@
-"""The automatic switchover to the member that is tagged `preferred_leader`. Pure.
+"""This module decides on the automatic switchover to the member that is tagged `preferred_leader`. It does no I/O.
 
 A switchover refuses writes for a moment, and this one is never urgent. So the member has been eligible for long, nothing
 runs on the leader that its stop would interrupt, and it happens a few times a day at most. The leader writes a request as an
@@ -21,11 +21,11 @@ from pgctl.model.wal.lsns import Lsn, lag
 from pgctl.primitives.units import Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"
-"""In the request, and so in the event history."""
+"""The request names this as its author, and so does the event history."""
 ELIGIBLE_FOR_TTLS = 10
 """How many `ttl` the member must have been eligible without a break."""
 MAX_REPLAY_LAG = 1024 * 1024
-"""Bytes of WAL that it may have yet to replay."""
+"""The member may have at most this many bytes of WAL left to replay."""
 MAX_ATTEMPTS_A_DAY = 3
 _DAY = 86400.0
 _REQUESTED_TAKEOVER_RULE = "race.40"
@@ -40,47 +40,55 @@ class Preferred(NamedTuple):
 
 
 def candidate(view: ReadView) -> Member | None:
-    """The preferred member that should be the leader instead of this one; of several, the one with the highest
-    failover_priority.
+    """Returns the preferred member that should be the leader instead of this one, or None.
+
+    Of several preferred members, the one with the highest failover_priority wins.
     """
     members = view.cluster.members
     tagged = [each for each in members if each.name != view.me and each.tags.preferred_leader and not each.tags.nofailover]
     best = max(tagged, key=lambda each: (each.tags.failover_priority, each.name), default=None)
-    own = view.host.tags
-    if best is None or (own.preferred_leader and own.failover_priority >= best.tags.failover_priority):
+    own_tags = view.host.tags
+    if best is None or (own_tags.preferred_leader and own_tags.failover_priority >= best.tags.failover_priority):
         return None
     return best
 
 
 def blocker(view: ReadView, member: Member) -> Blocker | None:
-    """Why that member could not take over at once. Its key in the DCS must do: no member is asked in every cycle."""
+    """Returns why that member could not take over at once, or None if it could.
+
+    This runs in every cycle, so it judges by the member's key in the DCS, and does not ask the member.
+    """
     switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
     switchover = switchover._replace(made_synchronous=sync_candidate.pending(switchover.cluster, switchover.request))
     if found := election.blocker(switchover, election.stored_status(member)):
         return found
     senders = own_data.status(view).senders_to(member.name)
-    behind = lag(view.server.lsn or Lsn(0), max((each.replay_lsn or Lsn(0) for each in senders), default=Lsn(0)))
-    return Blocker(Reason.LAG, f"has {show_bytes(behind)} to replay") if behind > MAX_REPLAY_LAG else None
+    replay_lag = lag(view.server.lsn or Lsn(0), max((each.replay_lsn or Lsn(0) for each in senders), default=Lsn(0)))
+    return Blocker(Reason.LAG, f"has {show_bytes(replay_lag)} to replay") if replay_lag > MAX_REPLAY_LAG else None
 
 
 def observe(view: View) -> Preferred:
+    """Returns the preferred member, and since when it has been eligible without a break."""
     if not was_read(view):
         return Preferred()  # it is not known to be eligible without a break
-    member, last = candidate(view) if view.server.phase is Phase.PRIMARY else None, view.recall(Preferred)
+    member = candidate(view) if view.server.phase is Phase.PRIMARY else None
+    last = view.recall(Preferred)
     if member is None or blocker(view, member):
         return Preferred()
     return last if last.name == member.name else Preferred(member.name, view.now)
 
 
 def why_not_now(view: ReadView) -> str | None:
-    """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
-    member, since = candidate(view), view.recall(Preferred).since
+    """Returns why the leader does not switch over to the preferred member now, or None if the cluster's state allows it."""
+    member = candidate(view)
+    since = view.recall(Preferred).since
     if member is None:
         return "no other member is preferred"
     if since is None:
         found = blocker(view, member)
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
-    waited, needed = view.now - since, ELIGIBLE_FOR_TTLS * view.settings.ttl
+    waited = view.now - since
+    needed = ELIGIBLE_FOR_TTLS * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been eligible for {show_duration(waited)}, of {show_duration(needed)} to wait"
     if view.cluster.failover_request is not None:
@@ -97,26 +105,19 @@ def why_not_now(view: ReadView) -> str | None:
 
 
 def _chosen_by_operator(view: ReadView) -> bool:
-    """Whether an operator has requested the last switchover to this member. That request wins."""
+    """Returns whether an operator requested the last switchover, to this member. That choice wins over the tag."""
     events = view.cluster.event_history.events
-    last = next(
-        (
-            event
-            for event in reversed(events)
-            if event.what in (EventKind.SWITCHOVER, EventKind.FAILOVER, EventKind.PROMOTION)
-        ),
-        None,
-    )
+    leader_changes = (EventKind.SWITCHOVER, EventKind.FAILOVER, EventKind.PROMOTION)
+    last = next((event for event in reversed(events) if event.what in leader_changes), None)
     if last is None or last.what != EventKind.SWITCHOVER or last.by == REQUESTED_BY:
         return False
     return last.target == view.me and last.rule == _REQUESTED_TAKEOVER_RULE
 
 
 def _attempts_within_a_day(view: ReadView) -> int:
-    """How many switchovers the tag has requested within a day, fulfilled or not."""
+    """Returns how many switchovers the tag has requested within a day, fulfilled or not."""
     events = view.cluster.event_history.events
-    mine = [
-        event for event in events if event.by == REQUESTED_BY and event.what in (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
-    ]
-    times = (json_values.timestamp(event.at)[0] for event in mine)
+    kinds = (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
+    attempts = [event for event in events if event.by == REQUESTED_BY and event.what in kinds]
+    times = (json_values.timestamp(event.at)[0] for event in attempts)
     return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)

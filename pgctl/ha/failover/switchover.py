@@ -1,4 +1,4 @@
-"""Whether a switchover can be completed: who may take over, and has all of the WAL of the leader that stopped for it. Pure.
+"""This module decides whether a leader that has stopped for a switchover may release the leader lock. It does no I/O.
 
 Invariant: a switchover loses nothing. A clean stop is not yet proof, for PostgreSQL sends its last record to the standbys
 that are connected, and one whose receiver broke a moment before is not. So the leader lock is released when a member that
@@ -22,50 +22,56 @@ ANSWER_WITHIN = 2.0
 
 
 def members_to_ask(view: ReadView) -> AskPeers:
-    """All other members, or only the intended candidate if there is one."""
-    members, target = candidates.electorate(view), view.recall(Handover).target
+    """Returns the question for the members' positions. If there is an intended candidate, only its answer is awaited."""
+    members = candidates.electorate(view)
+    target = view.recall(Handover).target
     others = {name for name, _ in members if name != target}
     return AskPeers(members, frozenset(others) if target else frozenset())
 
 
 def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
-    """Members that may take over and report all WAL of this stopped leader, or that are at the recovery target of a
-    point-in-time recovery.
+    """Returns the members that may take over, and report all WAL of this stopped leader.
+
+    In a point-in-time recovery the later WAL is given up, so it is enough that a member is at the recovery target.
     """
-    request, control = view.cluster.failover_request, view.server.control
+    request = view.cluster.failover_request
+    control = view.server.control
     if control is None:
         return ()
-    names = takeover.eligible(view, request, Assume.CATCHES_UP)
-    able = [peer for peer in view.peers or () if peer.name in names]
-    back = request is not None and bool(request.restored_to)
-    complete = [peer for peer in able if back or peer.position >= control.checkpoint_lsn]
-    chosen = next((peer for peer in able if peer.name == view.recall(Handover).target), None)
-    if chosen is not None and chosen not in complete and not time_over(view):
+    eligible_names = takeover.eligible(view, request, Assume.CATCHES_UP)
+    eligible = [peer for peer in view.peers or () if peer.name in eligible_names]
+    is_point_in_time_recovery = request is not None and bool(request.restored_to)
+    with_all_wal = [peer for peer in eligible if is_point_in_time_recovery or peer.position >= control.checkpoint_lsn]
+    chosen = next((peer for peer in eligible if peer.name == view.recall(Handover).target), None)
+    if chosen is not None and chosen not in with_all_wal and not time_over(view):
         # Wait a moment for the chosen member, if the others have more to replay.
-        complete = [peer for peer in complete if _replay_backlog(peer) <= _replay_backlog(chosen)]
-    return tuple(peer.name for peer in complete)
+        with_all_wal = [peer for peer in with_all_wal if _replay_backlog(peer) <= _replay_backlog(chosen)]
+    return tuple(peer.name for peer in with_all_wal)
 
 
 def _replay_backlog(peer: PeerStatus) -> int:
+    """Returns how much WAL the peer has left to replay, in coarse steps, so that small differences do not count."""
     return replay.steps(peer.lsn, peer.replayed)
 
 
 def accepts_losses(view: ReadView) -> bool:
+    """Returns whether the open request is for a failover, which is carried out even if the candidate lacks WAL."""
     request = view.cluster.failover_request
     return request is not None and not request.switchover
 
 
 def time_over(view: View) -> bool:
+    """Returns whether the members have had their time to report that they have all WAL."""
     return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
 
 
 def candidate_expected(view: ReadView) -> bool:
-    """Whether the leader key can go to another member, now or in a moment."""
+    """Returns whether the leader lock can go to another member, now or in a moment."""
     return accepts_losses(view) or not time_over(view) or bool(candidates_with_all_wal(view))
 
 
 def why_failed(view: View) -> str:
-    """Why a switchover is cancelled while this server is stopped for it."""
+    """Returns why the switchover is cancelled, for which this server was stopped."""
     control = view.server.control
     if control is None or not control.cleanly_stopped:
         return f"{view.me} did not stop cleanly in time"
@@ -73,4 +79,5 @@ def why_failed(view: View) -> str:
 
 
 def target(view: View) -> str:
+    """Returns the name of the member that is to take over, for messages."""
     return view.recall(Handover).target or "the candidate"

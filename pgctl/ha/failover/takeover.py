@@ -1,4 +1,4 @@
-"""Who could take over from this member, on a request or because its server fails. Pure.
+"""This module says who could take over from this member, on a request or because its server fails. It does no I/O.
 
 In synchronous mode only members that `/sync` names are eligible. In three cases this member names others there:
 
@@ -35,17 +35,17 @@ SYNCHRONOUS_WITHIN = 60.0
 
 
 def eligible(view: ReadView, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
-    """The members to which this leader could hand over now, best first."""
+    """Returns the members to which this leader could hand over now, best first."""
     return election.eligible(_election(view, request), view.peers or (), assume)
 
 
 def outcome(view: ReadView) -> Outcome:
-    """What happens if this leader releases the leader lock."""
+    """Returns what happens if this leader releases the leader lock."""
     return failover_outcome.outcome(_election(view), view.peers or ())
 
 
 def explain(view: ReadView, request: FailoverRequest | None = None) -> str:
-    """Why each member could not take over: on that request, or in an automatic failover."""
+    """Returns why each member could not take over on that request, or in an automatic failover if there is none."""
     if request is None:
         reasons = tuple(f"{name} {each.text}" for name, each in outcome(view).blockers.items() if each)
     else:
@@ -54,7 +54,10 @@ def explain(view: ReadView, request: FailoverRequest | None = None) -> str:
 
 
 def _election(view: ReadView, request: FailoverRequest | None = None) -> Election:
-    """Stale data gives way even to a member that must first wait for its promise to this one to end."""
+    """Returns the election as the leader sees it.
+
+    A leader with stale data gives way even to a member that must first wait for its failsafe promise to end.
+    """
     return candidates.election_for(view, request)._replace(promises_over=own_data.lost_own_wal(view))
 
 
@@ -62,7 +65,7 @@ def _election(view: ReadView, request: FailoverRequest | None = None) -> Electio
 
 
 def chosen_candidate(view: ReadView) -> str:
-    """The member that the open request names, else the best of those that could take over; empty if there is none."""
+    """Returns the member that the open request names, or else the best eligible one. It is empty if there is none."""
     request = view.cluster.failover_request
     return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
 
@@ -78,33 +81,37 @@ def request_with_candidate(view: ReadView) -> FailoverRequest | None:
 
 
 def catching_up(view: ReadView, request: FailoverRequest) -> bool:
-    """Whether no member is eligible yet, but one only needs a moment, as standbys do after a restart or a failover, or to
-    be made synchronous.
+    """Returns whether no member is eligible yet, but the leader should wait for one that needs only a moment.
 
-    A request wakes them all, so their answers at the end of that moment are newer than the request. In a standby cluster
-    only the lock changes hands, and there is no wait.
+    Standbys need that after a restart or a failover, or to be made synchronous. A request wakes them all, so their answers
+    at the end of that moment are newer than the request. In a standby cluster only the lock changes hands, and there is no
+    wait.
     """
-    since = view.recall(DueRequest).since
-    soon = election.after_waiting(_election(view, request))
-    if since is None or view.now - since > _catch_up_timeout(view, request, soon) or view.server.phase is not Phase.PRIMARY:
+    due_since = view.recall(DueRequest).since
+    later_election = election.after_waiting(_election(view, request))
+    if (
+        due_since is None
+        or view.now - due_since > _catch_up_timeout(view, request, later_election)
+        or view.server.phase is not Phase.PRIMARY
+    ):
         return False
-    return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
+    return not eligible(view, request) and bool(election.eligible(later_election, view.peers or (), Assume.CATCHES_UP))
 
 
-def _catch_up_timeout(view: ReadView, request: FailoverRequest, soon: Election) -> float:
+def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 
     A promise ends within a ttl, and so does the key of a lost member that keeps another from becoming synchronous.
     """
     if _being_made_synchronous(view, request):
         return SYNCHRONOUS_WITHIN
-    if request.by == BY_AGENT_EXIT and election.eligible(soon, view.peers or ()):
+    if request.by == BY_AGENT_EXIT and election.eligible(later_election, view.peers or ()):
         return min(view.settings.ttl + election.CATCH_UP_WITHIN, SYNCHRONOUS_WITHIN)
     return election.CATCH_UP_WITHIN
 
 
 def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
-    """Whether the candidate streams from this primary, and only its entry in `/sync` is missing."""
+    """Returns whether the candidate streams from this primary, and only its entry in `/sync` is missing."""
     return sync_candidate.pending(view.cluster, request) and request.candidate in evidence.streaming(view)
 
 
@@ -115,7 +122,7 @@ def is_too_late(view: View, request: FailoverRequest) -> bool:
 
 
 def refusal(view: ReadView) -> str | None:
-    """Why this leader cannot do what is requested; None if it can, or if nothing is known against it yet."""
+    """Returns why this leader cannot fulfil the open request. Returns None if it can, or nothing speaks against it yet."""
     request = view.cluster.failover_request
     if request is None:
         return None
@@ -127,16 +134,8 @@ def refusal(view: ReadView) -> str | None:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
         return f"{view.me} is the leader already"
-    ended = view.ended
-    # A failover is not refused for the switchover that it has replaced.
-    if (
-        ended is not None
-        and ended.not_begun
-        and not ended.withdrawn
-        and isinstance(ended.job, Stop)
-        and (request.switchover or not ended.job.optional)
-    ):
-        return ended.message
+    if (reason := _why_stop_was_refused(view, request)) is not None:
+        return reason
     if is_too_late(view, request):
         return "its time has passed"
     if request.candidate and view.cluster.member(request.candidate) is None:
@@ -153,29 +152,45 @@ def refusal(view: ReadView) -> str | None:
     return f"no candidate is eligible: {explain(view, request)}"
 
 
+def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:
+    """Returns the message of a stop for this request that has just failed in its preparation, or None."""
+    ended = view.ended
+    if ended is None or not isinstance(ended.job, Stop):
+        return None
+    preparation_failed = ended.not_begun and not ended.withdrawn
+    # A failover is not refused for the switchover that it has replaced.
+    was_for_replaced_switchover = ended.job.optional and not request.switchover
+    return ended.message if preparation_failed and not was_for_replaced_switchover else None
+
+
 # --- members that `/sync` leaves out ------------------------------------------------------------------------------------
 
 
 def substitutes(view: ReadView) -> tuple[str, ...]:
-    """The members that this one would name in `/sync`, because its data is stale or its promotion hangs."""
-    end = own_data.wal_end(view)
-    if end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
+    """Returns the members that this one would name in `/sync`, because its data is stale or its promotion hangs."""
+    own_end = own_data.wal_end(view)
+    if own_end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
     ends = _eligible_but_for_sync(view)
     if own_data.lost_own_wal(view):
-        return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > end})
+        return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > own_end})
     if view.leads and _is_not_promoted_yet(view):
-        return tuple(name for name, theirs in ends.items() if theirs.timeline == end.timeline and theirs.lsn >= end.lsn)
+        return tuple(
+            name for name, theirs in ends.items() if theirs.timeline == own_end.timeline and theirs.lsn >= own_end.lsn
+        )
     return ()
 
 
 def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
-    """The same for a member with a restored backup."""
+    """Returns the members that this one would name in `/sync`, because its own data is a restored backup."""
     return _most_advanced(_eligible_but_for_sync(view))
 
 
 def _eligible_but_for_sync(view: ReadView) -> dict[str, WalEnd]:
-    """With the ends of their WAL, which the callers compare with the data here instead of the last leader's position."""
+    """Returns the members that would be eligible if `/sync` named them, each with the end of its WAL.
+
+    The callers compare that with the data here, and not with the last leader's position.
+    """
     ends = {peer.name: WalEnd(peer.timeline or 0, peer.position) for peer in view.peers or ()}
     return {name: ends[name] for name in eligible(view, assume=Assume.ENOUGH_WAL)}
 

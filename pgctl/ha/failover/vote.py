@@ -1,4 +1,4 @@
-"""When a synchronous standby stops receiving from the former primary, so that its position counts in an election. Pure.
+"""This module decides when a synchronous standby stops streaming, so that its vote counts. It does no I/O.
 
 `model.failover.failover_outcome` says why that is needed. The standby gets an upstream again only from a reading of the DCS
 that has a leader, so it confirms nothing before it knows the result. A standby that cannot read the DCS learns of the
@@ -15,8 +15,12 @@ from pgctl.model.stored.cluster import Cluster
 
 
 def must_detach(view: View) -> bool:
-    """Whether an election is under way that another member may win by the position here."""
-    cluster, peers = view.last_read, view.peers or ()
+    """Returns whether this standby must stop streaming from the former primary.
+
+    It must if an election is under way that another member may win by the WAL position here.
+    """
+    cluster = view.last_read
+    peers = view.peers or ()
     if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
         return False
     if not was_read(view):
@@ -32,21 +36,28 @@ def must_detach(view: View) -> bool:
 
 
 def members_to_ask(view: View) -> AskPeers | None:
-    """For a voter that cannot read the DCS: the members that may know of an election. The leader may be gone."""
-    last = view.memory.cluster
-    if view.cluster is not None or last is None or view.server.detached:
+    """Returns the question to the members that may know of an election, if this voter cannot read the DCS.
+
+    The leader may be gone, so its answer is not awaited.
+    """
+    last_cluster = view.memory.cluster
+    if view.cluster is not None or last_cluster is None or view.server.detached:
         return None
-    if not _votes_count(last) or not _may_confirm(view, last):
+    if not _votes_count(last_cluster) or not _may_confirm(view, last_cluster):
         return None
-    others = tuple((each.name, each.api_url) for each in last.members if each.api_url and each.name != view.me)
-    return AskPeers(others, frozenset(name for name, _ in others if last.sync.leads(name)))
+    others = tuple((each.name, each.api_url) for each in last_cluster.members if each.api_url and each.name != view.me)
+    return AskPeers(others, frozenset(name for name, _ in others if last_cluster.sync.leads(name)))
 
 
 def _may_confirm(view: View, cluster: Cluster) -> bool:
-    """A leader in failsafe mode needs its standbys, and in a pause the server is left as it is."""
+    """Returns whether this is a synchronous standby that may still confirm commits, and is free to stop that.
+
+    It is not free under a leader in failsafe mode, which needs its standbys, or in a pause, which leaves the server alone.
+    """
     listed = cluster.synchronous and cluster.sync.is_standby(view.me) and view.server.phase is Phase.STANDBY
     return listed and not cluster.settings.pause and not failsafe.promised(view)
 
 
 def _votes_count(cluster: Cluster) -> bool:
+    """Returns whether commits wait for a quorum, so that a candidate needs the votes of other standbys."""
     return cluster.sync.quorum > 0 or cluster.settings.synchronous_mode is SyncMode.QUORUM

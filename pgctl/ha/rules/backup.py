@@ -26,7 +26,10 @@ def acquire_lock_to_recover(view: ReadView) -> Plan:
 
 
 def recover(view: ReadView) -> Plan:
-    """The recovery opens a new timeline. The claim makes its number this cluster's, so no other member opens the same."""
+    """Recovers the backup as configured.
+
+    The recovery opens a new timeline. Its number is claimed first, so that no other member opens the same.
+    """
     timeline = timeline_claim.free_timeline(view)
     conf = replace(upstreams.primary_conf(view), timelines=upstreams.known_timelines(view))
     job = RecoverBackup(timeline=timeline, conf=conf)
@@ -35,12 +38,14 @@ def recover(view: ReadView) -> Plan:
 
 
 def yield_to_others(view: ReadView) -> Plan:
-    names = takeover.substitutes_for_backup(view)
-    known = all(view.cluster.sync.lists(name) for name in names)
-    return wait(view) if known else reconcile.add(wait(view), lead.name_candidates(view, names))
+    """Waits for a member with newer data to take over, and names such members in `/sync` if they are not listed."""
+    substitutes = takeover.substitutes_for_backup(view)
+    are_listed = all(view.cluster.sync.lists(name) for name in substitutes)
+    return wait(view) if are_listed else reconcile.add(wait(view), lead.name_candidates(view, substitutes))
 
 
 def wait(view: ReadView) -> Plan:
+    """Waits, and notes when another member was last seen that could not take over yet."""
     memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
     return replace(lead.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
 

@@ -18,6 +18,7 @@ from pgctl.model.server.server_config import ServerConfig
 
 
 def start(view: View) -> Plan:
+    """Starts the server, which stays at its recovery target."""
     return lead.start(view, StartStandby(conf=conf(view)), view.server.restored_to)
 
 
@@ -28,7 +29,10 @@ def keep(view: View) -> Plan:
 
 
 def conf(view: View) -> ServerConfig:
-    """A server without an upstream. How far it recovers is beside its data (`postgresql.config.recovery_target`)."""
+    """Returns the configuration of a standby without an upstream.
+
+    The recovery target is kept beside the data (`postgresql.config.recovery_target`).
+    """
     return replace(upstreams.standby_conf(view), upstream=None)
 
 

@@ -45,13 +45,14 @@ class Extension(NamedTuple):
 
 @dataclass(frozen=True)
 class Rulebook:
-    """`tables` are in the order in which situations are tried."""
+    """The rulebook has the guards, and a table for each situation, in the order in which the situations are tried."""
 
     guards: Table
     tables: Mapping[Situation, Table]
     observers: tuple[Observer, ...]
 
     def extended(self, extensions: Collection[Extension]) -> "Rulebook":
+        """Returns the rulebook with the features' rules, guards and observers."""
         added = [row for extension in extensions for row in extension.rules]
         tables = {
             where: tuple(sorted((*table, *(row for row in added if _situation_of(row) is where)), key=lambda row: row.id))
@@ -62,22 +63,25 @@ class Rulebook:
         return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers))
 
     def rows_for(self, view: View) -> Table:
-        """The rules to try, in order. The last one always holds."""
+        """Returns the rules to try for this view, in order. The last one always holds."""
         where: Situation = situation(view)
         return self._rows[where, view.running is not None]
 
     @cached_property
     def _rows(self) -> dict[tuple[Situation, bool], Table]:
-        """By situation, and by whether a job runs. One that owns nothing leaves the last word to the situation."""
-        beside = self.tables[Situation.JOB][:-1]
+        """Returns the rules to try, by situation and by whether a job runs.
+
+        A job that owns nothing adds the rules about jobs, except the last, so that the situation's rules still apply.
+        """
+        job_rules = self.tables[Situation.JOB][:-1]
         return {
-            (where, running): (
+            (where, job_runs): (
                 *(guard.within(where) for guard in self.guards),
-                *(beside if running and where is not Situation.JOB else ()),
+                *(job_rules if job_runs and where is not Situation.JOB else ()),
                 *table,
             )
             for where, table in self.tables.items()
-            for running in (False, True)
+            for job_runs in (False, True)
         }
 
     @cached_property
@@ -93,12 +97,12 @@ class Rulebook:
 
     @cached_property
     def facts(self) -> Mapping[str, Fact[View]]:
-        """By name, as a decision lists them."""
+        """Returns all facts by their names, as a decision lists them."""
         return {fact.name: fact for row in self.by_id.values() for fact in row.when}
 
 
 def _situation_of(row: Rule) -> Situation:
-    """The id of a rule begins with the name of its situation."""
+    """Returns the situation whose name the rule's id begins with."""
     return Situation[row.id.partition(".")[0].upper()]
 
 

@@ -1,8 +1,8 @@
-"""Requests as values: what a cycle may ask of the world, each typed by its answer. No I/O.
+"""A cycle asks for all I/O with the requests in this module. Each is a value, and is typed by its answer.
 
-Readings bring something into the view. Effects change something; each may be repeated, and stopping after any of them is
-safe. An effect on the DCS carries the revision that the view had, and is answered `Answer`: applied, rejected or unknown. A
-rejected or unknown effect ends the cycle: the next reading shows what happened.
+A *reading* brings something into the view. An *effect* changes something. Each effect may be repeated, and stopping after
+any of them is safe. An effect on the DCS carries the revision that the view had. Its `Answer` is applied, rejected or
+unknown. A rejected or unknown effect ends the cycle, and the next reading shows what has happened.
 """
 
 from collections.abc import Mapping
@@ -38,7 +38,7 @@ class EffectOutcome(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What became of an effect; `reason` is for people, `revision` is what a write made of its key, where one did."""
+    """This says what became of an effect. `reason` is for people, and `revision` is the new revision of a written key."""
 
     outcome: EffectOutcome = EffectOutcome.APPLIED
     reason: str = ""
@@ -50,7 +50,7 @@ APPLIED = Answer()
 
 @dataclass_transform(frozen_default=True)
 class Request(Generic[A]):
-    """The root; `A` is the type of the answer. Each request is a frozen dataclass."""
+    """This is the base of all requests. `A` is the type of the answer. Each request is a frozen dataclass."""
 
     def __init_subclass__(cls) -> None:
         dataclass(frozen=True)(cls)
@@ -67,38 +67,38 @@ class Unreadable:
 
 
 class ReadCluster(Request[Cluster | Unreadable]):
-    """The DCS, at one instant."""
+    """Reads all of the cluster's keys in the DCS, at one instant."""
 
     hurried: bool = False
     """Writes wait for this cycle, and it expects no answer from the DCS."""
 
 
 class ReadServer(Request[ServerState]):
-    """One probe of the local server."""
+    """Probes the local server once."""
 
 
 class ReadJobOwnership(Request[Owns]):
-    """What the last job that was started owns by now."""
+    """Reads what the latest job owns by now."""
 
 
 class ReadLeaseDeadline(Request[Instant]):
-    """Until when the lease on the leader key lasts by now; 0 if it is not held."""
+    """Reads when this member's lease on the leader key ends. The answer is 0 if it holds none."""
 
 
 class ReadLeaderLease(Request[Instant | None]):
-    """Until when the lease of another member's leader key lasts at least; None if the DCS does not say."""
+    """Reads the earliest time at which another leader's lease can end. The answer is None if the DCS does not say."""
 
 
 class ReadClock(Request[Instant]):
-    """The time, which may be much later than `View.now` after a slow reading."""
+    """Reads the time, which may be much later than `View.now` after a slow reading."""
 
 
 class AskPeers(Request[tuple[PeerStatus, ...]]):
-    """Status of members, all at once, each by its api_url; answers in the order of `members`.
+    """Asks members for their status, all at once. `members` has their names and API URLs, in the order of the answers.
 
     Members in `optional` have only `grace` seconds once all others have answered, so that a dead leader causes little delay.
-    `current`: each queries its server for the answer, as the positions of its last cycle will not do.
-    Those in `silent` are not asked, and count as unreachable.
+    With `current` each member queries its server, because the positions of its last cycle are too old. Members in `silent`
+    are not asked, and count as unreachable.
     """
 
     members: tuple[tuple[str, str], ...]
@@ -109,7 +109,10 @@ class AskPeers(Request[tuple[PeerStatus, ...]]):
 
 
 class FindMissingWal(Request[str]):
-    """The WAL segment that this standby waits for, and neither the leader nor an archive has; empty if there is none."""
+    """Finds the WAL segment that this standby waits for, and that neither the leader nor an archive has.
+
+    The answer is empty if there is none.
+    """
 
     leader: Upstream
     lsn: Lsn
@@ -117,17 +120,17 @@ class FindMissingWal(Request[str]):
 
 
 class ReadLeaderSyncNames(Request[str | None]):
-    """The value of synchronous_standby_names on the leader's server; None if that does not answer."""
+    """Reads synchronous_standby_names on the leader's server. The answer is None if that server does not answer."""
 
     leader: Upstream
 
 
 class ReadActivity(Request[str]):
-    """What runs on this primary that its stop would interrupt: a backup, or a long transaction; empty if nothing does."""
+    """Describes a backup or long transaction that a stop of this primary would interrupt. It is empty if none runs."""
 
 
 class ReadUpstreamHistory(Request[TimelineHistory | None]):
-    """The timeline history of a server we are to follow; None when it cannot be asked."""
+    """Reads the timeline history of the server that this one is to follow. The answer is None if it cannot be asked."""
 
     upstream: Upstream
     replayed: Lsn | None = None
@@ -136,9 +139,10 @@ class ReadUpstreamHistory(Request[TimelineHistory | None]):
 
 @dataclass(frozen=True, slots=True)
 class FailsafeAnswers:
-    """What members said when a leader without the DCS asked all of them at once, `sent` at this instant.
+    """These are the members' answers to a leader in failsafe mode, which asked all of them at the time `sent`.
 
-    `accepted`: (name, its position in bytes or None); `refused`: (name, why), the unreachable ones among them.
+    `accepted` has the name and WAL position of each member that has promised. `refused` has the name and reason of each
+    other member, including those that were unreachable.
     """
 
     sent: Instant
@@ -148,7 +152,7 @@ class FailsafeAnswers:
 
 
 class AskMembers(Request[FailsafeAnswers]):
-    """Asks each (name, api_url) at once to let this member stay the leader for a TTL; an answer after the budget is none."""
+    """Asks all members at once to let this one stay the leader for a TTL. An answer that comes too late does not count."""
 
     members: tuple[tuple[str, str], ...]
     ping: Ping
@@ -158,10 +162,10 @@ class AskMembers(Request[FailsafeAnswers]):
 
 
 class HoldLease(Request[Answer]):
-    """Creates the leader key under this member's lease, if absent and `guard` (key → revision) still holds.
+    """Creates the leader key on this member's lease, if it is absent and the keys in `guard` still have those revisions.
 
-    The fence is armed at once; not for a standby leader (`arm` False), whose server accepts no writes. For a server that
-    accepts writes (`writable`) it is armed before: an agent that is stopped between question and answer arms nothing.
+    It also arms the fence, unless `arm` is False, as for a standby leader, whose server accepts no writes. If the server is
+    `writable` already, the fence is armed first, because an agent that is stopped before the answer could not arm it.
     """
 
     guard: Mapping[str, Revision] = field(default_factory=dict)
@@ -170,8 +174,9 @@ class HoldLease(Request[Answer]):
 
 
 class ReclaimLease(Request[Answer]):
-    """Puts a leader key that names this member, written before its agent restarted, on the present lease. Guards:
-    as above.
+    """Moves a leader key that names this member to its present lease, as after a restart of the agent.
+
+    `arm` and `writable` mean the same as for `HoldLease`.
     """
 
     revision: Revision
@@ -180,7 +185,7 @@ class ReclaimLease(Request[Answer]):
 
 
 class RenewLease(Request[Answer]):
-    """Extends the lease; asked by the lease's own thread alone."""
+    """Extends the lease. Only the thread that renews the lease asks for this."""
 
     ttl: float
 
@@ -229,7 +234,7 @@ class WriteConfig(Request[Answer]):
 
 
 class WriteFailsafe(Request[Answer]):
-    """`/failsafe`: whom a leader without the DCS must ask, name → api_url."""
+    """Writes `/failsafe`, with the name and API URL of each member that a leader without the DCS must ask."""
 
     members: Mapping[str, str]
     revision: Revision
@@ -243,7 +248,7 @@ class RequestSwitchover(Request[Answer]):
 
 
 class CloseFailoverRequest(Request[Answer]):
-    """Clears `/failover`; `reason` empty when it was fulfilled, else why it cannot be honoured."""
+    """Clears `/failover`. `reason` says why the request cannot be fulfilled, and is empty if it was."""
 
     request: FailoverRequest
     revision: Revision
@@ -251,7 +256,7 @@ class CloseFailoverRequest(Request[Answer]):
 
 
 class PublishMember(Request[Answer]):
-    """This member's key, on its lease."""
+    """Writes this member's key, on its lease."""
 
     member: Member
 
@@ -273,7 +278,7 @@ class ClaimTimeline(Request[Answer]):
 
 
 class WriteUpgrade(Request[Answer]):
-    """The plan of a major upgrade, with its next step or with why it is given up."""
+    """Writes the plan of a major upgrade, with its next step or with the reason why it is given up."""
 
     plan: UpgradePlan
     revision: Revision
@@ -305,7 +310,7 @@ class SetSlots(Request[Answer]):
 
 
 class KeepLogicalSlots(Request[Answer]):
-    """Work on logical slots, done beside the cycle. It replaces earlier work that has not begun."""
+    """Starts work on logical slots beside the cycle. It replaces earlier work that has not begun."""
 
     plan: LogicalPlan
 
@@ -341,15 +346,16 @@ class CancelJob(Request[Answer]):
 
 
 class MoveFence(Request[Answer]):
-    """Armed: fence and watchdog follow the lease. Not armed: they leave the server alone (a standby, or pause)."""
+    """Arms or disarms the fence and the watchdog. Armed, they follow the lease. Disarmed, they leave the server alone."""
 
     armed: bool
 
 
 class ExtendLease(Request[Answer]):
-    """Every member has promised not to take over before `deadline`: until then this member continues without the DCS.
+    """Lets this leader continue without the DCS until `deadline`, as every member has promised not to take over before.
 
-    Moves the lease and all guards; refused when the lease is over by the own clock, or the fence has begun to act.
+    It moves the deadlines of the lease and of all guards. It is refused if the lease is over by this member's clock, or if
+    the fence has begun to act.
     """
 
     deadline: Instant

@@ -1,4 +1,4 @@
-"""Jobs: long work, described as values. `StartJob` asks for one, and at most one runs at a time. No I/O.
+"""A job is long work, described as a value. The effect `StartJob` asks for one, and at most one runs at a time.
 
 `makes_writable` marks jobs after which the server accepts writes: they are refused when the lease is nearly out.
 """
@@ -18,7 +18,7 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class Owns(IntEnum):
-    """What a job has to itself, each including the one before. The rules leave that alone."""
+    """A job has this to itself, and the rules leave it alone. Each level includes the one before."""
 
     NOTHING = 0
     SERVER = 1
@@ -28,13 +28,14 @@ class Owns(IntEnum):
 @dataclass_transform(frozen_default=True, kw_only_default=True)
 @dataclass(frozen=True, kw_only=True)
 class Job:
-    """`rule` is the rule that started it: the log names it beside what the job did.
+    """This is the base of all jobs. Each kind of job is a frozen dataclass.
 
-    Each kind of job is a frozen dataclass with a `name`, what it `owns` at first, the `event` under which the event history
-    records it, if it does, and the `state` that the member key shows meanwhile, if it is another than the server's.
+    A kind declares its `name`, and what it `owns` at first. It may also declare the `event` under which the event history
+    records it, and the `state` that the member key shows meanwhile instead of the server's.
     """
 
     rule: str = ""
+    """This rule has started the job. The log names it beside what the job did."""
     request_id: int = 0
     """The number of the operator's request that it fulfils, if any."""
     by: str = ""
@@ -51,7 +52,11 @@ class Job:
     def __init_subclass__(
         cls, name: str, owns: Owns, event: str = "", state: State | None = None, backs_off: bool = True
     ) -> None:
-        cls.name, cls.owns, cls.event, cls.state, cls.backs_off = name, owns, event, state, backs_off
+        cls.name = name
+        cls.owns = owns
+        cls.event = event
+        cls.state = state
+        cls.backs_off = backs_off
         dataclass(frozen=True, kw_only=True)(cls)
 
     @property
@@ -86,7 +91,7 @@ class Job:
 
 
 class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event=EventKind.BOOTSTRAP, state=State.INITIALIZING):
-    """A new cluster from nothing: initdb or the configured method, roles, the operator's script; ends as a primary."""
+    """Creates a new cluster with initdb or the configured method, adds the roles, and runs the operator's script."""
 
     conf: ServerConfig = ServerConfig(standby=False)
 
@@ -99,7 +104,7 @@ class Clone(Job, name="clone", owns=Owns.DATA, event=EventKind.CLONE, state=Stat
 
 
 class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIALIZE, state=State.CREATING_REPLICA):
-    """Stops the server, and replaces its data by a clone of `source`, because `why`."""
+    """Stops the server, and replaces its data by a clone of `source`. `why` gives the reason."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
@@ -123,6 +128,7 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIA
 
     @property
     def must_set_aside(self) -> bool:
+        """Returns whether the old data must be kept under another name, even if the job fails for that."""
         return self.own_wal and (not self.requested or (self.only_copy and not self.loss_accepted))
 
     @property
@@ -145,10 +151,11 @@ class RecoverBackup(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER
 
 
 class StartStandby(Job, name="start", owns=Owns.SERVER, event=EventKind.START, state=State.STARTING):
-    """`archive_first`: the last WAL segment, of a primary that was stopped to follow another cluster."""
+    """Starts the server as a standby."""
 
     conf: ServerConfig = ServerConfig()
     archive_first: bool = False
+    """The job first archives the last WAL segment of a primary that was stopped to follow another cluster."""
 
 
 class StartPrimary(Job, name="start", owns=Owns.SERVER, event=EventKind.START, state=State.STARTING):
@@ -159,7 +166,7 @@ class StartPrimary(Job, name="start", owns=Owns.SERVER, event=EventKind.START, s
 
 
 class Restart(Job, name="restart", owns=Owns.SERVER, event=EventKind.RESTART, state=State.RESTARTING):
-    """Checkpoint, fast stop, start with `conf`. A primary keeps its lease meanwhile."""
+    """Makes a checkpoint, shuts the server down, and starts it with `conf`. A primary keeps its lease meanwhile."""
 
     conf: ServerConfig = ServerConfig()
     timeout: float = 300
@@ -225,7 +232,7 @@ class ReplayRepositories(Job, name="replay", owns=Owns.SERVER, backs_off=False):
 
 
 class Promote(Job, name="promote", owns=Owns.SERVER, event=EventKind.PROMOTION):
-    """Promotes to the timeline that was claimed for it; 0: the next one that the server knows to be free."""
+    """Promotes the server to the claimed `timeline`. If that is 0, the server takes the next one that seems free."""
 
     timeline: int = 0
     lsn: Lsn | None = None

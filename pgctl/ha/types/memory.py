@@ -1,4 +1,4 @@
-"""What is carried from cycle to cycle: one immutable value, replaced each cycle.
+"""The memory is what the agent carries from cycle to cycle. It is one immutable value, which each cycle replaces.
 
 Each subject defines what it remembers beside its own code, as a named tuple whose defaults are those of a new agent. Nothing
 that must survive a restart lives here; that lives in the DCS or in the data directory.
@@ -34,10 +34,10 @@ class Memory(NamedTuple):
     parts: Mapping[type, Any] = MappingProxyType({})
 
     def of(self, kind: type[Part]) -> Part:
-        """What is remembered of that subject."""
-        found: Part | None = self.parts.get(kind)
-        return kind() if found is None else found
+        """Returns what is remembered of that subject, or its defaults if nothing is."""
+        part: Part | None = self.parts.get(kind)
+        return kind() if part is None else part
 
     def put(self, *parts: tuple[Any, ...]) -> "Memory":
-        """The memory with these parts in the place of those of their kinds."""
+        """Returns the memory with these parts in the place of those of their kinds."""
         return self._replace(parts={**self.parts, **{type(part): part for part in parts}})

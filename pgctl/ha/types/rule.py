@@ -1,4 +1,4 @@
-"""What a table of rules consists of: facts about a view, rules that need them, and the plan that a rule gives.
+"""A table of rules consists of these types: facts about a view, rules that need them, and the plan that a rule gives.
 
 A table is a tuple of rules. The first whose facts all hold decides; the last needs none. Ids are numbered with gaps, so that
 a feature's rule can stand between two, and are never reused: they are in logs, in metrics and in the stored event history.
@@ -41,7 +41,7 @@ class Fact(Generic[Seen]):
         )
 
     def why_not(self, view: Seen) -> str:
-        """Why it does not hold in `view`, for `pgctl explain`."""
+        """Returns why the fact does not hold in `view`, for `pgctl explain`."""
         values = self.contrary_details(view) if self.contrary_details is not None else ""
         return f"{self.contrary}: {values}" if values else self.contrary
 
@@ -63,7 +63,7 @@ def fact(
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a row returns: effects in order, the next memory, seconds until the next cycle, and words for this view."""
+    """An action returns this: its effects in order, the next memory, the seconds until the next cycle, and a reason."""
 
     effects: tuple[Request[Answer], ...] = ()
     memory: Memory | None = None
@@ -96,22 +96,23 @@ class Rule:
         return was_read(view) or not self.needs_dcs
 
     def within(self, situation: str) -> "Rule":
-        """The rule under its id for that situation."""
+        """Returns the rule under its id for that situation, or under its first id if it has none for it."""
         return replace(self, ids=(next((each for each in self.ids if each.startswith(f"{situation}.")), self.id),))
 
 
 def rule(ids: str, sentence: str, when: list[Fact[ReadView]], then: Callable[[ReadView], Plan]) -> Rule:
+    """Returns a rule that is tried only if the DCS was read. `ids` has one id, or several with spaces between them."""
     facts = cast("tuple[Fact[View], ...]", tuple(when))
     return Rule(tuple(ids.split()), sentence, facts, cast("Callable[[View], Plan]", then), needs_dcs=True)
 
 
 def local_rule(ids: str, sentence: str, when: list[Fact[View]], then: Callable[[View], Plan]) -> Rule:
-    """A rule that is also tried while the DCS cannot be read."""
+    """Returns a rule that is also tried while the DCS cannot be read."""
     return Rule(tuple(ids.split()), sentence, tuple(when), then)
 
 
 def match(table: tuple[Rule, ...], view: View) -> tuple[Rule, tuple[tuple[str, str], ...]]:
-    """The first row whose facts all hold, and for each row before it the fact that did not hold.
+    """Returns the first rule whose facts all hold, and for each rule before it the fact that did not hold.
 
     The last row has no facts, so there always is one.
     """

@@ -1,4 +1,4 @@
-"""The view: all that a decision may depend on, frozen. No handle, no callable.
+"""The view is all that a decision may depend on. It is a frozen value, without any handle or callable.
 
 A view is made once a cycle, out of readings; the rules see it and nothing else, so the same view always gives the same
 decision.
@@ -39,7 +39,7 @@ class Lease:
     """With `failsafe`: until when the DCS keeps this member's keys, by its last answer; None: it does not know them."""
 
     def left(self, now: Instant) -> float:
-        """Seconds left of the lease; 0 when there is none."""
+        """Returns the seconds left of the lease, or 0 if there is none."""
         return max(0.0, self.deadline - now) if self.held else 0.0
 
 
@@ -102,7 +102,7 @@ class MemberRequest:
 
 @dataclass(frozen=True, slots=True)
 class RestartRequest(MemberRequest):
-    """Its conditions were checked when it came in."""
+    """An operator requests a restart. The request's conditions were checked when it came in."""
 
     timeout: float | None = None
     fulfilled_by = (Restart, Rewind)
@@ -110,6 +110,8 @@ class RestartRequest(MemberRequest):
 
 @dataclass(frozen=True, slots=True)
 class ReinitRequest(MemberRequest):
+    """An operator requests that the data be replaced by a new clone."""
+
     force: bool = False
     from_leader: bool = False
     loss_accepted: bool = False
@@ -167,13 +169,13 @@ class MemberConfig:
         return replace(self, tags=self.tags.drained(), tags_before_drain=self.tags)
 
     def with_port(self, port: int | None) -> "MemberConfig":
-        """The host with the port on which its running server still listens."""
+        """Returns the host with the port on which its running server still listens, if another one is configured by now."""
         if port in (None, self.port):
             return self
         return replace(self, conn_url=self.conn_url.replace(f":{self.port}/", f":{port}/"))
 
     def with_recovery_tags(self, restored_to: str) -> "MemberConfig":
-        """The host while its data is at a recovery target, with tags that keep other members away."""
+        """Returns the host with tags that keep other members away, if its data is at a recovery target."""
         return replace(self, tags=self.tags.excluded()) if restored_to else self
 
 
@@ -269,15 +271,15 @@ class View:
         return self.settings.margin if self.lease.margin is None else self.lease.margin
 
     def recall(self, kind: type[Part]) -> Part:
-        """What is remembered of that subject."""
+        """Returns what is remembered of that subject."""
         return self.memory.of(kind)
 
     def began(self, at: Instant | None) -> Instant:
-        """When a condition began that holds now: `at` if it held before, else now."""
+        """Returns when a condition began that holds now. That is `at` if it held before, and otherwise now."""
         return self.now if at is None else at
 
     def since(self, at: Instant | None) -> float:
-        """Seconds that have passed since then; 0 if there was no such moment."""
+        """Returns the seconds that have passed since `at`, or 0 if that is None."""
         return 0.0 if at is None else self.now - at
 
 
@@ -289,6 +291,7 @@ class ReadView(View):
 
 
 def was_read(view: View) -> TypeGuard[ReadView]:
+    """Returns whether this cycle has read the DCS."""
     return view.cluster is not None
 
 
@@ -297,7 +300,7 @@ def with_reading(view: View, cluster: Cluster) -> ReadView:
 
 
 def as_last_read(view: View) -> ReadView | None:
-    """The view with the latest reading of the DCS, for what an old one cannot make unsafe; None if there was none."""
+    """Returns the view with the latest reading of the DCS, or None. Use it only where an outdated reading is safe."""
     if was_read(view):
         return view
     return None if view.memory.cluster is None else with_reading(view, view.memory.cluster)
