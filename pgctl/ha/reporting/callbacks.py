@@ -1,7 +1,7 @@
-"""Which callback to call after a change of the server. Pure.
+"""This module decides which callback script to call after a change of the server. It does no I/O.
 
-The state that callbacks last heard of is compared with the present one, so no rule has to call them, and none is called
-twice.
+The state that the callbacks were last given is compared with the present one, so no rule has to call them, and none is
+called twice.
 
 A callback is the first effect of its cycle, as addresses, poolers and clients wait for it. So it also runs before the leader
 lock is released, and `ReleaseLease` gives the script a moment to end: two members never hold one address.
@@ -19,73 +19,91 @@ from pgctl.model.server.server_state import Phase
 
 Callbacks = tuple[RunCallback, ...]
 
-PRIMARY, REPLICA, STANDBY_LEADER, DEMOTED = "primary", "replica", "standby_leader", "demoted"
+PRIMARY = "primary"
+REPLICA = "replica"
+STANDBY_LEADER = "standby_leader"
+DEMOTED = "demoted"
 
 
 class Notified(NamedTuple):
-    """What callbacks last heard: the server's role, and which run of it had that; None once it has stopped."""
+    """Remembers the state of the server that the callbacks were last given."""
 
     role: str = ""
     server_run: tuple[int, float] | None = None
+    """The postmaster's process ID and start time, or None once the server has stopped."""
     change_due: bool = False
     """on_role_change is to follow, even if the role stays."""
 
 
 def on_agent_start(view: View, role: str) -> Callbacks:
-    """on_start, when a new agent has found the server running. The agent does not wait for it."""
+    """Returns on_start if a new agent has found the server running. The agent does not wait for the script."""
     return () if view.recall(Notified).role else (RunCallback("on_start", role),)
 
 
 def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) -> tuple[Callbacks, Memory]:
-    """The callback to call before `effects`, at most one, and the memory of it."""
-    last = memory.of(Notified)
-    if begun := next((effect for effect in effects if isinstance(effect, RunCallback)), None):  # of `first`
+    """Returns the callback to call before `effects`, if one is due, and the memory updated with it."""
+    notified = memory.of(Notified)
+    if start_callback := next(
+        (effect for effect in effects if isinstance(effect, RunCallback)), None
+    ):  # see `on_agent_start`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory.put(Notified(begun.role, _server_run(view), change_due=begun.role == STANDBY_LEADER))
-    gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
-    role = _role(view, gives_up=gives_up)
-    if not last.role and (view.cluster is not None or role != REPLICA):
-        return (), memory  # see `first`, which needs the DCS
+        return (), memory.put(
+            Notified(start_callback.role, _server_run(view), change_due=start_callback.role == STANDBY_LEADER)
+        )
+    releases_lock = any(isinstance(effect, ReleaseLease) for effect in effects)
+    role = _role(view, releases_lock=releases_lock)
+    if not notified.role and (view.cluster is not None or role != REPLICA):
+        return (), memory  # `on_agent_start` makes the first call, and needs the DCS for that
     if role:
-        now = Notified(role, _server_run(view))
-        return ((), memory) if now == last else ((RunCallback(_callback_name(view, last, role), role),), memory.put(now))
-    gone = not view.server.running or (gives_up and server_facts.nearly_stopped(view))
-    if not gone or last.server_run is None:
+        current = Notified(role, _server_run(view))
+        return (
+            ((), memory)
+            if current == notified
+            else ((RunCallback(_callback_name(view, notified, role), role),), memory.put(current))
+        )
+    is_stopped = not view.server.running or (releases_lock and server_facts.nearly_stopped(view))
+    if not is_stopped or notified.server_run is None:
         return (), memory
     job = view.job.job if view.job is not None else None
     if isinstance(job, Stop) or (view.job is not None and view.job.owns is Owns.DATA):
-        role = DEMOTED if isinstance(job, Stop) and job.handover else last.role
+        role = DEMOTED if isinstance(job, Stop) and job.handover else notified.role
         return (RunCallback("on_stop", role),), memory.put(Notified(role))
-    if last.role in (PRIMARY, STANDBY_LEADER) and (gives_up or server_facts.lease_nearly_out(view)):
+    if notified.role in (PRIMARY, STANDBY_LEADER) and (releases_lock or server_facts.lease_nearly_out(view)):
         return (RunCallback("on_role_change", DEMOTED),), memory.put(Notified(DEMOTED))
     return (), memory
 
 
 def at_exit(memory: Memory) -> Callbacks:
-    """The callback to call when the agent has stopped the server to end."""
+    """Returns the callback to call when the agent has stopped the server in order to exit."""
     last = memory.of(Notified)
     return (RunCallback("on_stop", last.role),) if last.server_run is not None else ()
 
 
-def _role(view: View, *, gives_up: bool) -> str:
-    """The role of a server that is up; empty before a promotion or a stop, and for data at a recovery target."""
-    leads = view.lease.left(view.now) > 0 and (view.cluster is None or view.cluster.leader_name == view.me)
+def _role(view: View, *, releases_lock: bool) -> str:
+    """Returns the role to give to a callback, or an empty string if the server has no settled role.
+
+    It has none while it is down, before a promotion or a stop, and with data at a recovery target.
+    """
+    holds_lock = view.lease.left(view.now) > 0 and (view.cluster is None or view.cluster.leader_name == view.me)
     if view.server.phase is Phase.PRIMARY:
-        return DEMOTED if gives_up else PRIMARY if leads else ""
+        if releases_lock:
+            return DEMOTED
+        return PRIMARY if holds_lock else ""
     if view.server.phase is not Phase.STANDBY or view.server.restored_to:
         return ""
-    if gives_up or not leads:
+    if releases_lock or not holds_lock:
         return REPLICA
     return STANDBY_LEADER if remote_primary.standby_cluster(view) is not None else ""
 
 
 def _callback_name(view: View, last: Notified, role: str) -> str:
-    """A new role is a change of role, whatever caused it."""
+    """Returns the callback for a server that is up. A new role is on_role_change, whatever has caused it."""
     if role != last.role or last.change_due:
         return "on_role_change" if last.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 
 
 def _server_run(view: View) -> tuple[int, float]:
+    """Returns what tells one run of the server from the next: the postmaster's process ID and start time."""
     postmaster = view.server.postmaster
     return (postmaster.pid, postmaster.started) if postmaster is not None else (0, 0.0)

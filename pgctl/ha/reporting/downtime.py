@@ -1,4 +1,4 @@
-"""Since when the cluster has accepted no writes, as far as this member can prove it. Pure.
+"""This module works out since when the cluster has accepted no writes, as far as this member can prove it.
 
 Invariant. The downtime in an event is exact, or a range that contains it. It is exact only if the agent itself stopped a
 primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
@@ -20,15 +20,17 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
 
 MAX_UNNOTICED_STALL = 15.0
-"""Seconds for which a primary may seem well and commit nothing. One that is quiet for longer counts as idle."""
+"""A stalled primary may seem healthy for this many seconds. One that commits nothing for longer counts as idle."""
 MAX_UNCERTAINTY = 600.0
-"""Seconds between the bounds, beyond which the upper one says nothing: the cluster was idle."""
+"""If the bounds are more seconds apart than this, the cluster was idle, and the upper bound is left out."""
 QUIET_AFTER = 1.0
-"""Seconds without a commit, after which the primary may have stalled."""
+"""After this many seconds without a commit, the primary may have stalled."""
 _BETWEEN_PROBES = 0.5
 
 
 class Outage(NamedTuple):
+    """Remembers the two times between which the present write downtime began."""
+
     accepted_at: Instant | None = None
     """The last time at which writes are known to have been accepted."""
     refused_since: Instant | None = None
@@ -40,51 +42,58 @@ class Outage(NamedTuple):
 
 
 class Commits(NamedTuple):
-    """The commits that this standby has replayed, by the calendar time of the primary."""
+    """Remembers the commits that this standby has replayed. The times are those of the primary's wall clock."""
 
     last: float | None = None
     quiet: bool = False
-    """No other one has followed it for a while."""
+    """No other commit has followed the last one for QUIET_AFTER seconds."""
     acknowledged: float | None = None
-    """The last one, unless that ended a silence: a primary that stalled may send a commit, and be lost before it answers."""
+    """The last commit that a client has certainly seen acknowledged.
+
+    One that ends a silence does not count: a primary that has stalled may send a commit, and be lost before it answers.
+    """
 
 
 def observe_commits(view: View) -> Commits:
-    known, (replayed, _) = view.recall(Commits), json_values.timestamp(view.server.replay_timestamp)
+    before = view.recall(Commits)
+    (replayed, _) = json_values.timestamp(view.server.replay_timestamp)
     if replayed is None:
         return Commits()
     last = replayed.timestamp()
     quiet = view.wall - last > QUIET_AFTER
-    if known.last is None and quiet:
+    if before.last is None and quiet:
         return Commits(last, quiet, last - MAX_UNNOTICED_STALL)
-    return Commits(last, quiet, known.acknowledged if last == known.last else known.last if known.quiet else last)
+    if last == before.last:
+        return Commits(last, quiet, before.acknowledged)
+    return Commits(last, quiet, before.last if before.quiet else last)
 
 
 def observe(view: View) -> Outage:
-    """An outage ends only after the job that ends it, as that one's event needs it."""
-    found, server = _outage_so_far(view), view.server
-    if view.busy and found.refused_since is not None:
-        return found
+    """Returns what is known of the outage. That is kept while a job runs, because the job's event needs it."""
+    outage = _outage_so_far(view)
+    server = view.server
+    if view.busy and outage.refused_since is not None:
+        return outage
     # An observer sees the last cycle's memory, by which a busy server would seem to have flushed no WAL since.
     failure = serving.reported_failure(replace(view, memory=view.memory.put(serving.observe(view))))
     if server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal and failure is not None:
-        last_passed = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
-        return Outage(min(last_passed, found.accepted_at or last_passed), failed_probe=True)
+        last_good_probe_at = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
+        return Outage(min(last_good_probe_at, outage.accepted_at or last_good_probe_at), failed_probe=True)
     if server.phase is Phase.PRIMARY and not server.problem:
         return Outage(view.now, served=True)
-    unknown = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
-    return Outage(found.accepted_at) if unknown else found
+    may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
+    return Outage(outage.accepted_at) if may_accept_writes else outage
 
 
 def ended_at(view: View, end: Instant) -> WriteDowntime | None:
-    """The downtime that a job has ended at `end`; None if there was none."""
+    """Returns the write downtime that a job has ended at `end`, or None if there was none."""
     accepted_at, refused_since, *_ = _outage_so_far(view)
     if refused_since is None:
         return None
-    least = round(max(0.0, end - refused_since), 3)
+    min_s = round(max(0.0, end - refused_since), 3)
     if accepted_at is None or refused_since - accepted_at > MAX_UNCERTAINTY:
-        return WriteDowntime(least, None)
-    return WriteDowntime(least, max(least, round(end - accepted_at, 3)))
+        return WriteDowntime(min_s, None)
+    return WriteDowntime(min_s, max(min_s, round(end - accepted_at, 3)))
 
 
 def seen_at(view: View) -> Instant:
@@ -107,53 +116,72 @@ def lacks_standbys(view: View) -> bool:
 
 
 def plus_standby_wait(refused: WriteDowntime, waited: WriteDowntime) -> WriteDowntime:
-    """Adds the wait for the standbys to a downtime. An exact one stays a single figure if two close probes saw its end."""
-    least = refused.min_s + waited.min_s
+    """Returns the downtime `refused`, extended by the time for which commits then `waited` for synchronous standbys.
+
+    An exact downtime stays a single figure if two probes in quick succession saw the end of the wait.
+    """
+    min_s = refused.min_s + waited.min_s
     if refused.max_s is None or waited.max_s is None:
-        return WriteDowntime(round(least, 3), None)
-    most = refused.max_s + waited.max_s
-    if refused.min_s == refused.max_s and most - least <= _BETWEEN_PROBES:
-        middle = round((least + most) / 2, 3)
+        return WriteDowntime(round(min_s, 3), None)
+    max_s = refused.max_s + waited.max_s
+    if refused.min_s == refused.max_s and max_s - min_s <= _BETWEEN_PROBES:
+        middle = round((min_s + max_s) / 2, 3)
         return WriteDowntime(middle, middle)
-    return WriteDowntime(round(least, 3), round(most, 3))
+    return WriteDowntime(round(min_s, 3), round(max_s, 3))
 
 
 def _outage_so_far(view: View) -> Outage:
-    """What is remembered, with this view's signs of when the outage began."""
-    last, job, server = view.recall(Outage), view.job, view.server
+    """Returns the remembered outage, updated with what this view shows about its beginning."""
+    remembered = view.recall(Outage)
+    job = view.job
+    server = view.server
     cut_off = job.cut_off if job is not None else None
-    if job is not None and cut_off is not None and last.served and view.began(last.refused_since) >= job.started:
+    # If this agent's job has stopped a primary that was serving, the beginning is known exactly.
+    if job is not None and cut_off is not None and remembered.served and view.began(remembered.refused_since) >= job.started:
         return Outage(cut_off, cut_off)
-    known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
-    promoting = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = last.refused_since or cut_off or promoting or (seen_at(view) if known_down else None)
+    known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or remembered.served)
+    promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
+    since = remembered.refused_since or cut_off or promotion_began_at or (seen_at(view) if known_down else None)
     if since is None or view.another_leads:
-        return last
-    accepted_at = last.accepted_at if last.failed_probe else _last_write_accepted_at(view, last, since)
-    return last._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
+        return remembered
+    accepted_at = remembered.accepted_at if remembered.failed_probe else _last_write_accepted_at(view, remembered, since)
+    return remembered._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
 
 
-def _last_write_accepted_at(view: View, last: Outage, refused_since: Instant) -> Instant | None:
-    """By the last WAL that a crashed primary wrote, or by the last commit that a standby has replayed."""
-    server, known = view.server, last.accepted_at
-    if server.wal_written_at is not None and known != refused_since:
-        written = _to_instant(view, server.wal_written_at)
-        idle = known is not None and written < known - MAX_UNNOTICED_STALL
-        if idle or written > refused_since:
-            return known
+def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) -> Instant | None:
+    """Returns the last time at which a write is known to have been accepted, or None.
+
+    The evidence is the last WAL that a crashed primary wrote, or the last commit that a standby has replayed.
+    """
+    server = view.server
+    accepted_at = outage.accepted_at
+    if server.wal_written_at is not None and accepted_at != refused_since:
+        wal_written_at = _to_instant(view, server.wal_written_at)
+        was_idle = accepted_at is not None and wal_written_at < accepted_at - MAX_UNNOTICED_STALL
+        if was_idle or wal_written_at > refused_since:
+            return accepted_at
         # WAL is still written while a disk hangs, though no commit is flushed.
-        return written if last.served else Instant(written - MAX_UNNOTICED_STALL)
+        return wal_written_at if outage.served else Instant(wal_written_at - MAX_UNNOTICED_STALL)
     if (commit := observe_commits(view).acknowledged) is not None:
         committed = _to_instant(view, commit)
-        return committed if known is None else max(known, committed)
-    return known
+        return committed if accepted_at is None else max(accepted_at, committed)
+    return accepted_at
 
 
 def _to_instant(view: View, wall: float) -> Instant:
+    """Converts a time of the wall clock to the monotonic clock. The result is never later than the view."""
     return Instant(min(seen_at(view), view.now + (wall - view.wall)))
 
 
 def _others_may_accept_writes(view: View) -> bool:
-    """Also without the leader lock: in a pause, in failsafe mode, after the DCS has lost its keys, or in another cluster."""
-    unlocked = view.settings.pause or failsafe.promised(view) or view.now < (view.recall(Vacancy).former_lease_until or 0)
-    return view.another_leads or view.settings.standby_cluster is not None or (unlocked and not view.leads)
+    """Returns whether another server may be accepting writes.
+
+    That is possible without the leader lock too: in a pause, in failsafe mode, after the DCS has lost its keys, or in the
+    remote cluster of a standby cluster.
+    """
+    primary_may_run_without_lock = (
+        view.settings.pause or failsafe.promised(view) or view.now < (view.recall(Vacancy).former_lease_until or 0)
+    )
+    return (
+        view.another_leads or view.settings.standby_cluster is not None or (primary_may_run_without_lock and not view.leads)
+    )

@@ -1,4 +1,4 @@
-"""What the event history lacks of this view. The leader writes it. Pure.
+"""This module works out which events the event history lacks. The leader writes them.
 
 Others add only an agent's refusal to start, and their own changes of the settings.
 
@@ -42,50 +42,53 @@ digest = derived(settings_events.digest)
 
 
 class RecordedConfig(NamedTuple):
-    """The settings that the event history knows, to say what changed."""
+    """Remembers the settings that the event history last recorded, to name those that change."""
 
     document: Mapping[str, object] | None = None
     latest: Mapping[str, object] | None = None
-    """The settings of the last cycle, which it knows instead if that cycle's write was applied."""
+    """The settings of the last cycle. They are the recorded ones if that cycle's write was applied."""
 
 
 def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
-    """The write that brings the event history up to this view, if one is needed; and the memory of the settings in it."""
+    """Returns the write that brings the event history up to date, if one is needed, and the updated memory."""
     cluster = view.cluster
     if not view.server.timeline:
         return (), memory
-    settings = digest(cluster.config)
+    settings_digest = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
-    wanted = completed(view, cluster, settings)
+    wanted = completed(view, cluster, settings_digest)
     if wanted == cluster.event_history:
         return (), memory
     return (WriteJournal(wanted, cluster.revision("events")),), memory
 
 
 def completed(view: View, cluster: Cluster, settings: str) -> EventHistory:
-    """The event history with all events that it lacks; `settings` is the digest of the present ones."""
+    """Returns the event history with all events that it lacks. `settings` is the digest of the present settings."""
     before = cluster.event_history
-    news = _leadership_events(view, cluster)
+    new_events = _leadership_events(view, cluster)
     # If the event history begins later than the cluster, it is unknown since when the rest has been so.
-    if not any(event.what == EventKind.RECORDED for event in news):
-        news += [
+    if not any(event.what == EventKind.RECORDED for event in new_events):
+        new_events += [
             *_pause_events(view, cluster),
             *_settings_events(view, cluster, settings),
             *_membership_events(view, cluster),
         ]
-    news += _member_events(view, cluster)
+    new_events += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
-    known = tuple(sorted((*_with_waits(view, before.events), *news), key=lambda event: event.at))
-    if known != before.events:
-        known = _with_former_primary_reports(known)
-    last = before.reported.members
-    members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
-    seen = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
-    return EventHistory(known if known == before.events else events.trimmed(known), seen, True)
+    all_events = tuple(sorted((*_with_waits(view, before.events), *new_events), key=lambda event: event.at))
+    if all_events != before.events:
+        all_events = _with_former_primary_reports(all_events)
+    last_reported_at = before.reported.members
+    members = {
+        name: recent[-1].at if recent else last_reported_at.get(name, "")
+        for name, recent in _all_member_events(view, cluster)
+    }
+    reported = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
+    return EventHistory(all_events if all_events == before.events else events.trimmed(all_events), reported, True)
 
 
 def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tuple[Event, ...]]]:
-    """The events of every member that reports, and of this one, which may not have reported yet."""
+    """Yields each member's name and recent events. This member's come from memory, as its key may be behind."""
     yield view.me, view.recall(OwnEvents).recent_events
     for member in cluster.members:
         if member.name != view.me:
@@ -93,33 +96,39 @@ def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tupl
 
 
 def _leader_or_timeline_changed(view: View, cluster: Cluster) -> bool:
-    """Whether the leader or the timeline is another than the event history's."""
-    seen = cluster.event_history.reported
-    return not cluster.event_history.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
+    """Returns whether this leader or its timeline differs from what the event history last recorded."""
+    reported = cluster.event_history.reported
+    return not cluster.event_history.known or (reported.leader, reported.timeline) != (view.me, view.server.timeline)
 
 
 def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> list[Event]:
-    """Own events that made this member the leader on the present timeline, newest first; a bootstrap before what followed
-    it.
+    """Returns the events that made this member the leader on its timeline: a bootstrap first, and then the newest first.
 
     Events in the event history are left out: a standby cluster may return to a timeline on which this member was the leader
     before.
     """
-    there = (event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline)
-    mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in recorded]
-    return sorted((event for event in mine if not event.failed), key=lambda event: event.what != EventKind.BOOTSTRAP)
+    on_this_timeline = (
+        event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline
+    )
+    unrecorded = [
+        event
+        for event in on_this_timeline
+        if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in recorded
+    ]
+    return sorted((event for event in unrecorded if not event.failed), key=lambda event: event.what != EventKind.BOOTSTRAP)
 
 
 def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
-    """(member, time, what) of each event in the event history."""
+    """Returns what identifies each event in the event history: its member, its time and its kind."""
     return {(event.member, event.at, event.what) for event in cluster.event_history.events}
 
 
 def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
-    """How this member became the leader, and how others did since the event history was last written."""
+    """Returns the events of how this member became the leader, and how others did since the last write of the history."""
     if not _leader_or_timeline_changed(view, cluster):
         return []
-    seen, timeline = cluster.event_history.reported, view.server.timeline or 0
+    reported = cluster.event_history.reported
+    timeline = view.server.timeline or 0
     promotions = _own_promotions(view, _recorded_keys(cluster))
     if not cluster.event_history.known:
         if promotions and promotions[0].what == EventKind.BOOTSTRAP:
@@ -136,9 +145,9 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
             )
         ]
     # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
-    old = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
+    recorded_timelines = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
     # In maintenance mode an agent takes over a running primary, which Patroni may have promoted and recorded long ago.
-    last = timeline if view.settings.pause and not promotions else timeline - 1
+    last_missed_timeline = timeline if view.settings.pause and not promotions else timeline - 1
     missed = [
         Event(
             line.timestamp,
@@ -150,37 +159,40 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
             why="according to the timeline history",
         )
         for line in cluster.history.lines
-        if line.timestamp and line.leader and seen.timeline < line.timeline + 1 <= last and line.timeline + 1 not in old
+        if line.timestamp
+        and line.leader
+        and reported.timeline < line.timeline + 1 <= last_missed_timeline
+        and line.timeline + 1 not in recorded_timelines
     ]
     if missed and (missed[-1].timeline, missed[-1].target) == (timeline, view.me):
         return missed
     if promotions:
         return [*missed, _extend_upgrade_downtime(view, promotions[0])]
     standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
-    if standby_leader and seen.leader == view.me:
+    if standby_leader and reported.leader == view.me:
         followed = "as the remote primary has moved to it"
         return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=followed)]
-    if seen.leader == view.me and cluster.upgrade.new == view.server.system_identifier:
+    if reported.leader == view.me and cluster.upgrade.new == view.server.system_identifier:
         counted = f"as PostgreSQL {cluster.upgrade.to} continues from there"
         return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=counted)]
     what = (
         EventKind.LEAD
-        if seen.timeline == timeline or standby_leader
+        if reported.timeline == timeline or standby_leader
         else EventKind.PROMOTION
-        if seen.leader == view.me
+        if reported.leader == view.me
         else EventKind.FAILOVER
     )
-    event = Event(own_events.stamp(view, downtime.seen_at(view)), what, view.me, seen.leader, view.me, timeline)
+    event = Event(own_events.stamp(view, downtime.seen_at(view)), what, view.me, reported.leader, view.me, timeline)
     return [*missed, event._replace(noticed=True, standby_cluster=standby_leader)]
 
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:
-    """After a live upgrade writes begin in this cycle, and not when the member acquired the leader lock."""
+    """Extends a live upgrade's downtime up to now. Writes begin in this cycle, and not with the leader lock."""
     if event.what != EventKind.UPGRADE or event.refused is None or event.refused.max_s is not None:
         return event
     now = own_events.stamp(view)
-    longer = max(0.0, _seconds_between(event.at, now) or 0.0)
-    return event._replace(at=now, refused=WriteDowntime(round(event.refused.min_s + longer, 3), None))
+    since_lock = max(0.0, _seconds_between(event.at, now) or 0.0)
+    return event._replace(at=now, refused=WriteDowntime(round(event.refused.min_s + since_lock, 3), None))
 
 
 def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:
@@ -196,6 +208,7 @@ def _author(view: View, cluster: Cluster) -> str:
 
 
 def _pause_events(view: View, cluster: Cluster) -> list[Event]:
+    """Returns an event if maintenance mode has begun or ended."""
     if view.settings.pause == cluster.event_history.reported.pause:
         return []
     what = EventKind.PAUSE if view.settings.pause else EventKind.RESUME
@@ -203,31 +216,34 @@ def _pause_events(view: View, cluster: Cluster) -> list[Event]:
 
 
 def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]:
-    """An event for changed settings; with their names, if this agent has seen the former ones."""
+    """Returns an event if the settings have changed. It names them if this agent has seen the former settings."""
     if not cluster.event_history.known or settings == cluster.event_history.reported.config:
         return []
-    last = _recorded_settings(view, cluster)
-    names = "" if last is None else settings_events.changed_names(last, cluster.config or {})
+    former_settings = _recorded_settings(view, cluster)
+    names = "" if former_settings is None else settings_events.changed_names(former_settings, cluster.config or {})
     return [Event(own_events.stamp(view), EventKind.SETTINGS, by=_author(view, cluster), why=names)]
 
 
 def _membership_events(view: View, cluster: Cluster) -> list[Event]:
-    now, seen = {view.me, *(member.name for member in cluster.members)}, cluster.event_history.reported.members.keys()
-    came = [Event(own_events.stamp(view), EventKind.JOINED, name) for name in sorted(now - seen)]
-    return came + [Event(own_events.stamp(view), EventKind.GONE, name) for name in sorted(seen - now)]
+    """Returns an event for each member that has joined or gone."""
+    present = {view.me, *(member.name for member in cluster.members)}
+    recorded = cluster.event_history.reported.members.keys()
+    joined = [Event(own_events.stamp(view), EventKind.JOINED, name) for name in sorted(present - recorded)]
+    return joined + [Event(own_events.stamp(view), EventKind.GONE, name) for name in sorted(recorded - present)]
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
-    """What members did and the event history lacks, except how this one became the leader (`_leadership_events`)."""
-    before, recorded = cluster.event_history, _recorded_keys(cluster)
+    """Returns the members' own events that the history lacks, except those that `_leadership_events` covers."""
+    before = cluster.event_history
+    recorded = _recorded_keys(cluster)
     covered = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
-    found: list[Event] = []
+    missing: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
-        last = before.reported.members.get(name)
-        fresh = recent[times.index(last) + 1 :] if last in times else recent
-        found += [event for event in fresh if (name, event.at, event.what) not in recorded and event not in covered]
-    return found
+        last_reported_at = before.reported.members.get(name)
+        unreported = recent[times.index(last_reported_at) + 1 :] if last_reported_at in times else recent
+        missing += [event for event in unreported if (name, event.at, event.what) not in recorded and event not in covered]
+    return missing
 
 
 def _with_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
@@ -268,32 +284,37 @@ def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
 
 
 def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> WriteDowntime | None:
-    """The write downtime, once the former leader has said when it stopped.
+    """Returns the event's write downtime, narrowed by the former leader's event of its stop, if there is one.
 
-    It is exact if that one handed over. Otherwise its server may have committed nothing for long before it was stopped.
+    It is exact if the former leader handed over. Otherwise its server may have stalled long before it was stopped.
     """
     refused = event.refused
     if refused is None or refused.min_s == refused.max_s or event.crashed:
         return refused
-    own = (each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None)
-    stop = next((each for each in own if (each.what in STOPS and not each.failed) or each.refused is not None), None)
-    closed_for = _seconds_between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
-    if stop is None or closed_for is None:
+    relevant = (
+        each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None
+    )
+    stop = next((each for each in relevant if (each.what in STOPS and not each.failed) or each.refused is not None), None)
+    seconds_since_stop = _seconds_between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
+    if stop is None or seconds_since_stop is None:
         return refused
     if event.what not in LEADER_CHANGES and not event.by and stop.rule != events.AT_AGENT_EXIT:
         return refused  # the agent may have started the server since, and been killed before it could record that
-    since_stop = downtime.plus_standby_wait(WriteDowntime(closed_for, closed_for), event.waited or WriteDowntime(0.0, 0.0))
-    most = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
-    if not refused.min_s - DRIFT <= since_stop.min_s <= most + DRIFT:
+    since_stop = downtime.plus_standby_wait(
+        WriteDowntime(seconds_since_stop, seconds_since_stop), event.waited or WriteDowntime(0.0, 0.0)
+    )
+    max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
+    if not refused.min_s - DRIFT <= since_stop.min_s <= max_s + DRIFT:
         return refused
     handed_over = stop.what == EventKind.DEMOTION and not stop.noticed and (event.what == EventKind.SWITCHOVER or stop.by)
     if event.what == EventKind.UPGRADE or handed_over:
         return since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host
-    return refused._replace(min_s=max(refused.min_s, min(since_stop.min_s, most)))
+    return refused._replace(min_s=max(refused.min_s, min(since_stop.min_s, max_s)))
 
 
 def _seconds_between(first: str, second: str) -> float | None:
-    (start, _), (end, _) = timestamp(first), timestamp(second)
+    (start, _) = timestamp(first)
+    (end, _) = timestamp(second)
     return None if start is None or end is None else round((end - start).total_seconds(), 3)

@@ -1,4 +1,4 @@
-"""What the server is running out of, where no failover helps: transaction IDs and disk space. Pure."""
+"""This module reports that the server is running out of transaction IDs or disk space, where no failover helps."""
 
 from typing import NamedTuple
 
@@ -8,34 +8,45 @@ from pgctl.model.server.server_state import DiskSpace, Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes
 
-SAMPLE_INTERVAL, MAX_SAMPLES, MIN_SAMPLES = 60.0, 31, 11
-"""Seconds between two samples of the free disk space, how many are kept, and how many a forecast needs."""
-LOW_FREE_SHARE, LOW_FREE_BYTES = 0.05, 1024**3
-"""A file system with less than both is nearly full."""
+SAMPLE_INTERVAL = 60.0
+"""The free disk space is sampled once in this many seconds."""
+MAX_SAMPLES = 31
+MIN_SAMPLES = 11
+"""A forecast needs this many samples."""
+LOW_FREE_SHARE = 0.05
+LOW_FREE_BYTES = 1024**3
+"""A file system with less free space than both limits is nearly full."""
 
 
 class FreeSpace(NamedTuple):
-    """Samples, oldest first. pg_wal grows to max_wal_size and no further, so the first WAL since `lsn` counts as free."""
+    """Remembers samples of the free disk space, oldest first.
+
+    pg_wal grows to max_wal_size and no further. That growth is no trend, so up to max_wal_size of the WAL that was written
+    since `lsn` counts as free.
+    """
 
     samples: tuple[tuple[Instant, DiskSpace], ...] = ()
     lsn: int | None = None
 
 
 def observe(view: View) -> FreeSpace:
-    last, disk = view.recall(FreeSpace), view.server.disk
+    last = view.recall(FreeSpace)
+    disk = view.server.disk
     if disk is None:
         return FreeSpace()
     if last.samples and view.since(last.samples[-1][0]) < SAMPLE_INTERVAL:
         return last
-    first = last.lsn or view.server.lsn
-    grown = min(max(0, (view.server.lsn or 0) - (first or 0)), _max_wal_size(view))
-    shared = disk.total == disk.wal_total
-    sample = disk._replace(free=disk.free + (grown if shared else 0), wal_free=disk.wal_free + grown)
-    return FreeSpace((*last.samples, (view.now, sample))[-MAX_SAMPLES:], first)
+    first_lsn = last.lsn or view.server.lsn
+    expected_wal_growth = min(max(0, (view.server.lsn or 0) - (first_lsn or 0)), _max_wal_size(view))
+    wal_shares_disk = disk.total == disk.wal_total
+    sample = disk._replace(
+        free=disk.free + (expected_wal_growth if wal_shares_disk else 0), wal_free=disk.wal_free + expected_wal_growth
+    )
+    return FreeSpace((*last.samples, (view.now, sample))[-MAX_SAMPLES:], first_lsn)
 
 
 def _max_wal_size(view: View) -> int:
-    """Bytes, by the cluster's settings; PostgreSQL's default if they do not say."""
+    """Returns max_wal_size in bytes, from the cluster's settings, or else PostgreSQL's default."""
     text = str(json_values.fields(view.settings.postgresql.get("parameters")).get("max_wal_size", "1GB"))
     try:
         return parse_bytes(f"{text}MB" if text.isdigit() else text)
@@ -44,35 +55,39 @@ def _max_wal_size(view: View) -> int:
 
 
 def seconds_until_full(view: View, *, wal: bool) -> float | None:
-    """Seconds until the file system of the data, or that of pg_wal, is full; None if it is not filling.
+    """Returns when the file system of the data, or with `wal` that of pg_wal, will be full; None if it is not filling.
 
     The slower half of the samples gives the rate, so that one large file is no trend, nor WAL between two checkpoints.
     """
-    samples, disk = view.recall(FreeSpace).samples, view.server.disk
+    samples = view.recall(FreeSpace).samples
+    disk = view.server.disk
     if disk is None or len(samples) < MIN_SAMPLES:
         return None
 
     def free(space: DiskSpace) -> int:
         return space.wal_free if wal else space.free
 
-    first, middle, last = samples[0], samples[len(samples) // 2], samples[-1]
+    first = samples[0]
+    middle = samples[len(samples) // 2]
+    last = samples[-1]
     rate = min((free(old) - free(new)) / (end - begin) for (begin, old), (end, new) in ((first, middle), (middle, last)))
     return free(disk) / rate if rate > 0 else None
 
 
 def wraparound_problem(view: View) -> str | None:
-    """The primary alone reports it: standbys have the same ages, and cannot change them.
+    """Returns the problem of a primary that is close to wraparound. Standbys have the same ages, and cannot change them.
 
-    Neither problem has an amount, as the member key is written for each change.
+    Neither this text nor that of `disk_problem` has a figure, because each change is a write of the member key.
     """
-    found = view.server.wraparound
-    if found is None or found.age < serving.CRITICAL or view.server.phase is not Phase.PRIMARY:
+    wraparound = view.server.wraparound
+    if wraparound is None or wraparound.age < serving.CRITICAL or view.server.phase is not Phase.PRIMARY:
         return None
-    what = "it refuses writes to prevent" if found.stopped else "it will refuse writes soon, to prevent"
-    return f"{what} {found.ids} wraparound: {found.cause}; `pgctl doctor` shows the fix"
+    consequence = "it refuses writes to prevent" if wraparound.stopped else "it will refuse writes soon, to prevent"
+    return f"{consequence} {wraparound.ids} wraparound: {wraparound.cause}; `pgctl doctor` shows the fix"
 
 
 def disk_problem(view: View) -> str | None:
+    """Returns a problem if the file system of the data or of pg_wal is nearly full."""
     disk = view.server.disk
     places = (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)) if disk else ()
     full = next((name for name, free, total in places if free < min(LOW_FREE_BYTES, LOW_FREE_SHARE * total)), None)

@@ -1,4 +1,4 @@
-"""What a standby saw of the loss of its leader, for the event of its promotion. Pure.
+"""This module remembers what a standby saw of the loss of its leader, for the event of its own promotion.
 
 It is collected beforehand, because a member rewrites `/sync` before it is promoted.
 
@@ -6,10 +6,13 @@ Proof of `synchronous`. The former leader's last `/sync` lists this member, and 
 a quorum of 0 every listed member has every acknowledged commit; with a higher one, the winner of an election has.
 
 Then no commit was acknowledged after the last one that arrived here. That alone is no downtime, as the clients may have been
-idle. It counts from when the leader had also missed a renewal of its lease and the stream had ended, if it did end; or from
-the last commit, if commits came steadily until the renewals ceased and the stream stayed open. A server that closes the
-stream has outlived its agent, and may have accepted writes until then. Probes of its host tell better, and fast failover
-waits for no renewal.
+idle. So the downtime counts from one of these times:
+
+- If probes found the leader's host unreachable, from then. They are the best evidence, and the only one with fast
+  failover, which does not wait for a missed renewal.
+- If commits came steadily until the lease renewals ceased, and the stream stayed open, from the last commit.
+- Otherwise from when the leader had missed a renewal and the stream had ended, if it did end. A server that closes the
+  stream has outlived its agent, and may have accepted writes until then.
 """
 
 from typing import NamedTuple
@@ -33,6 +36,8 @@ _LAST_RENEWAL_TTLS = 1.5
 
 
 class LeaderLoss(NamedTuple):
+    """Remembers the last leader, and how it was lost."""
+
     leader: str = ""
     cause: str = ""
     synchronous: bool = False
@@ -41,7 +46,7 @@ class LeaderLoss(NamedTuple):
     switchover: FailoverRequest | None = None
     """The switchover that was due when the leader lock became free. It may be withdrawn before the promotion."""
     failed: bool = False
-    """It did not hand over, so what follows is a failover even if a switchover was requested."""
+    """The leader did not hand over, so what follows is a failover even if a switchover was requested."""
     noticed_at: Instant | None = None
     """When the leader lock was first seen free."""
     stream_ended_at: Instant | None = None
@@ -53,89 +58,93 @@ class LeaderLoss(NamedTuple):
 
 
 def observe(view: View) -> LeaderLoss:
-    found, cluster = view.recall(LeaderLoss), view.cluster
-    if cluster is None or view.job is not None and view.leads:
-        return found
+    loss = view.recall(LeaderLoss)
+    cluster = view.cluster
+    if cluster is None or (view.job is not None and view.leads):
+        return loss
     if view.server.phase is not Phase.STANDBY or (view.leads and view.settings.standby_cluster is not None):
         return LeaderLoss()
     commits = downtime.observe_commits(view)
-    if commits.last != found.commit:
-        found = found._replace(commit=commits.last, arrived_at=view.now)
-    if view.another_leads or found.noticed_at is None:  # later the election may end the stream
+    if commits.last != loss.commit:
+        loss = loss._replace(commit=commits.last, arrived_at=view.now)
+    if view.another_leads or loss.noticed_at is None:  # later the election may end the stream
         streams = view.server.replication_state == "streaming"
-        found = found._replace(stream_ended_at=None if streams else view.began(found.stream_ended_at))
+        loss = loss._replace(stream_ended_at=None if streams else view.began(loss.stream_ended_at))
     if view.another_leads:
-        watching = LeaderLoss(cluster.leader_name or "", stream_ended_at=found.stream_ended_at)
-        return watching._replace(commit=found.commit, arrived_at=found.arrived_at)
+        watching = LeaderLoss(cluster.leader_name or "", stream_ended_at=loss.stream_ended_at)
+        return watching._replace(commit=loss.commit, arrived_at=loss.arrived_at)
     if cluster.leader is None:
-        found = _observe_free_lock(view, cluster, found)
-    return found._replace(silent_since=_silent_since(view, found, commits))
+        loss = _observe_free_lock(view, cluster, loss)
+    return loss._replace(silent_since=_silent_since(view, loss, commits))
 
 
 def with_best_lower_bound(view: View, refused: WriteDowntime | None, end: Instant) -> WriteDowntime | None:
-    """The downtime of a failover that ended at `end`, with the best lower bound."""
-    since = view.recall(LeaderLoss).silent_since
-    if refused is None or since is None:
+    """Returns the downtime of a failover that ended at `end`, with its lower bound raised by what this standby saw."""
+    silent_since = view.recall(LeaderLoss).silent_since
+    if refused is None or silent_since is None:
         return refused
-    least = max(refused.min_s, round(end - since, 3))
-    return refused._replace(min_s=least if refused.max_s is None else min(least, refused.max_s))
+    min_s = max(refused.min_s, round(end - silent_since, 3))
+    return refused._replace(min_s=min_s if refused.max_s is None else min(min_s, refused.max_s))
 
 
-def _observe_free_lock(view: View, cluster: Cluster, found: LeaderLoss) -> LeaderLoss:
-    if found.noticed_at is None:
+def _observe_free_lock(view: View, cluster: Cluster, loss: LeaderLoss) -> LeaderLoss:
+    """Returns `loss` with the cause of the free leader lock, and with whether this member has every acknowledged commit."""
+    if loss.noticed_at is None:
         request = cluster.failover_request if was_read(view) and failover_requests.due(view) else None
-        found = found._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
-        found = found._replace(cause=_cause(view, cluster, found), failed=_has_failed(view, cluster, found))
+        loss = loss._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
+        loss = loss._replace(cause=_cause(view, cluster, loss), failed=_has_failed(view, cluster, loss))
     if failsafe.just_released(view):  # it has outlived its keys, and handed over
-        found = found._replace(cause="", failed=False)
+        loss = loss._replace(cause="", failed=False)
     sync = cluster.sync
     requested = cluster.failover_request is not None
-    listed = cluster.synchronous and sync.leads(found.leader) and sync.is_standby(view.me)
+    is_listed_in_sync = cluster.synchronous and sync.leads(loss.leader) and sync.is_standby(view.me)
     # Patroni reports neither events nor who lowers synchronous_commit.
-    commits_waited = cluster.event_history.reported.leader == found.leader and not cluster.local_commits
-    chosen_freely = requested and sync.quorum > 0
-    return found._replace(requested=requested, synchronous=listed and commits_waited and not chosen_freely)
+    commits_waited = cluster.event_history.reported.leader == loss.leader and not cluster.local_commits
+    may_bypass_election = requested and sync.quorum > 0
+    return loss._replace(requested=requested, synchronous=is_listed_in_sync and commits_waited and not may_bypass_election)
 
 
-def _cause(view: View, cluster: Cluster, found: LeaderLoss) -> str:
+def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
     """Returns what this member saw happen to the former leader.
 
     A server that ends closes its connections, so one that is still open suggests a lost host. That is only a guess: the
     server may have been started again between two cycles.
     """
-    if not found.leader:
+    if not loss.leader:
         return ""
-    if found.leader in host_loss.suspected(view):
-        return f"{found.leader}'s host stopped answering"
-    if (former := cluster.member(found.leader)) is not None:
+    if loss.leader in host_loss.suspected(view):
+        return f"{loss.leader}'s host stopped answering"
+    if (former := cluster.member(loss.leader)) is not None:
         in_past_tense = f" {state_phrase(former.state)}".replace(" is ", " was ").replace(" has ", " had ")
         return "" if former.state == State.RUNNING else f"{former.name}'s server{in_past_tense}"
-    own = cluster.member(view.me)
-    is_connected = own is not None and not own.tags.replicatefrom and found.stream_ended_at is None
-    return leader_change.probably_lost(found.leader) if is_connected else f"{found.leader}'s agent stopped reporting"
+    own_key = cluster.member(view.me)
+    is_connected = own_key is not None and not own_key.tags.replicatefrom and loss.stream_ended_at is None
+    return leader_change.probably_lost(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
 
 
-def _has_failed(view: View, cluster: Cluster, found: LeaderLoss) -> bool:
+def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
     """Returns whether the former leader did not hand over. One that does keeps its member key, unless its agent ends."""
-    former = cluster.member(found.leader)
-    if found.switchover is not None and found.switchover.by == BY_AGENT_EXIT and found.stream_ended_at is not None:
+    former = cluster.member(loss.leader)
+    if loss.switchover is not None and loss.switchover.by == BY_AGENT_EXIT and loss.stream_ended_at is not None:
         return False
     return former is None or former.state in (State.CRASHED, State.START_FAILED) or former.name in host_loss.suspected(view)
 
 
-def _silent_since(view: View, found: LeaderLoss, commits: downtime.Commits) -> Instant | None:
-    server, ttl = view.server, view.settings.ttl
-    replayed = server.replay_lsn is not None and server.replay_lsn >= (server.receive_lsn or 0)
-    if not found.synchronous or found.requested or found.noticed_at is None or not replayed:
+def _silent_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
+    """Returns from when the leader is known to have accepted no write, or None. The module's docstring has the reasoning."""
+    server = view.server
+    ttl = view.settings.ttl
+    has_replayed_all = server.replay_lsn is not None and server.replay_lsn >= (server.receive_lsn or 0)
+    if not loss.synchronous or loss.requested or loss.noticed_at is None or not has_replayed_all:
         return None
-    last = None if commits.last is None else view.now - max(0.0, view.wall - commits.last)
-    if (probed := host_loss.silent_since(view, found.leader)) is not None:
-        return Instant(max(probed, last or probed))
+    last_commit_at = None if commits.last is None else view.now - max(0.0, view.wall - commits.last)
+    if (host_lost_at := host_loss.silent_since(view, loss.leader)) is not None:
+        return Instant(max(host_lost_at, last_commit_at or host_lost_at))
     if view.settings.fast_failover:
-        return found.silent_since
-    if last is not None and commits.acknowledged == commits.last and found.stream_ended_at is None:
-        prompt = view.began(found.arrived_at) - last <= view.settings.loop_wait + downtime.QUIET_AFTER
-        if prompt and last >= found.noticed_at - _LAST_RENEWAL_TTLS * ttl:
-            return Instant(last + downtime.QUIET_AFTER)
-    signs = (found.noticed_at - _RENEWAL_MISSED_TTLS * ttl, found.stream_ended_at, found.arrived_at)
+        return loss.silent_since
+    if last_commit_at is not None and commits.acknowledged == commits.last and loss.stream_ended_at is None:
+        arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
+        if arrived_promptly and last_commit_at >= loss.noticed_at - _LAST_RENEWAL_TTLS * ttl:
+            return Instant(last_commit_at + downtime.QUIET_AFTER)
+    signs = (loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl, loss.stream_ended_at, loss.arrived_at)
     return Instant(max(each for each in signs if each is not None))

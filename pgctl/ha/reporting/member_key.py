@@ -1,4 +1,4 @@
-"""The own member key, and the status document, as this view says they should be. Pure."""
+"""This module works out what this member's key and the leader's `/status` should contain. It does no I/O."""
 
 from datetime import UTC, datetime
 
@@ -23,7 +23,7 @@ from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 
 ARCHIVE_FAILING_FOR = 300.0
-"""Seconds: an archive may be unavailable for a moment."""
+"""Failed archiving is reported only after this many seconds, because an archive may be unavailable for a moment."""
 
 _STATE_OF_PHASE = {
     Phase.PRIMARY: State.RUNNING,
@@ -39,27 +39,27 @@ def running_job(view: View) -> Job | None:
 
 
 def problem(view: View) -> str:
-    """What is wrong with the server. Empty while a job makes the data directory, or runs a server of its own."""
+    """Returns what is wrong with the server. That is empty while a job makes the data directory or runs its own server."""
     job = running_job(view)
-    making = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
-    return "" if making or (job is not None and job.runs_own_server) else view.server.problem
+    job_makes_data = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
+    return "" if job_makes_data or (job is not None and job.runs_own_server) else view.server.problem
 
 
 def problems(view: View) -> tuple[str, ...]:
-    """What keeps the server here from its work, and which of its parameters it cannot use."""
+    """Returns what keeps the local server from its work, and which of its parameters it cannot use."""
     return tuple(_problems_with_kinds(view))
 
 
 def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     retries = view.recall(Retries)
     # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
-    idle = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
-    failure = problem(view) if idle else retries.last_failure or problem(view)
+    last_failure_is_over = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
+    failure = problem(view) if last_failure_is_over else retries.last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
-    bad_name = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
+    name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
-    name = None if bad_name is None else f"its name {bad_name}; {hint}"
-    found = (
+    name_problem = None if name_error is None else f"its name {name_error}; {hint}"
+    candidates = (
         (serving.problem(view), ProblemKind.NOT_SERVING),
         (exhaustion.wraparound_problem(view), ProblemKind.WRAPAROUND),
         (exhaustion.disk_problem(view), ProblemKind.FULL_DISK),
@@ -68,7 +68,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (irreversible.problem(view), ProblemKind.NEEDS_DECISION),
         (_abandoned_data_problem(view), ProblemKind.ABANDONED_DATA),
         (failure, ProblemKind.FAILURE),
-        (name, ProblemKind.NAME),
+        (name_problem, ProblemKind.NAME),
         (view.server.start_error, ProblemKind.NEXT_START),
         (str(view.server.failed_start or ""), ProblemKind.FAILED_START),
         (replay_progress.problem(view) or _replay_backlog_problem(view), ProblemKind.SLOW_REPLAY),
@@ -79,19 +79,23 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         *((each, ProblemKind.UNREADY_SLOT) for each in logical_slots.problems(view)),
         *((each, ProblemKind.REJECTED_PARAMETER) for each in rejected),
     )
-    return {text: kind for text, kind in found if text}
+    return {text: kind for text, kind in candidates if text}
 
 
 def _replay_backlog_problem(view: View) -> str | None:
-    """The problem of a standby that has much WAL to replay: it could not accept writes soon."""
-    size = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
-    if size < replay.FAR_BEHIND or view.host.tags.nofailover:
+    """Returns the problem of a standby that has so much WAL to replay that it could not accept writes soon."""
+    backlog = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
+    if backlog < replay.FAR_BEHIND or view.host.tags.nofailover:
         return None
-    return f"it has {show_bytes(size)} of WAL to replay, and could accept writes only after that ({replay.forecast(size)})"
+    forecast = replay.forecast(backlog)
+    return f"it has {show_bytes(backlog)} of WAL to replay, and could accept writes only after that ({forecast})"
 
 
 def _blocked_replay_problem(view: View) -> str | None:
-    """Why a standby does not stream: PostgreSQL connects again only when it has replayed all WAL that it has."""
+    """Returns what blocks the replay of a standby that does not stream.
+
+    That is also why it does not stream: PostgreSQL connects again only when it has replayed all WAL that it has.
+    """
     server = view.server
     if server.phase is not Phase.STANDBY or server.replication_state == "streaming" or server.restored_to:
         return None
@@ -110,7 +114,7 @@ def _abandoned_data_problem(view: View) -> str | None:
 
 
 def _asks_for_release(view: View) -> bool:
-    """Whether this standby asks the leader to take it out of `/sync`. Without a leader it stays a candidate."""
+    """Returns whether this standby asks the leader to take it out of `/sync`. Without a leader it stays a candidate."""
     gives_up_data = view.recall(Withheld).since is not None and view.another_leads
     return gives_up_data or view.recall(ReleaseRequest).since is not None
 
@@ -119,12 +123,12 @@ def _restored_data_problem(view: View) -> str | None:
     if not view.server.restored_to:
         return None
     scope = "CLUSTER" if view.last_read is None else view.last_read.scope
-    back = f"to make it a standby again, run `pgctl reinit {scope} {view.me}`"
-    return f"its data is that of {view.server.restored_to}, and not today's; {back}"
+    hint = f"to make it a standby again, run `pgctl reinit {scope} {view.me}`"
+    return f"its data is that of {view.server.restored_to}, and not today's; {hint}"
 
 
 def state(view: View) -> State:
-    """The state in the member key. A server that is to be stopped keeps running until its checkpoint is done.
+    """Returns the state for the member key. A server that is to be stopped is running until its checkpoint is done.
 
     In a pause a killed server is not started again, so it counts as stopped.
     """
@@ -147,8 +151,10 @@ def state(view: View) -> State:
 
 
 def role(view: View) -> Role:
-    """The role in the member key: what the server is, or was before it stopped. A restored backup counts as no data until it
-    is recovered: no other member waits for the commits that were here before.
+    """Returns the role for the member key: what the server is, or what it was before it stopped.
+
+    A restored backup counts as no data until it is recovered, so that no other member waits for the commits that were here
+    before.
     """
     if isinstance(running_job(view), Promote):
         return Role.PROMOTED
@@ -160,33 +166,36 @@ def role(view: View) -> Role:
     control = view.server.control
     if view.leads and remote_primary.standby_cluster(view) is not None and not divergence.was_primary(control):
         return Role.STANDBY_LEADER
-    unread = control is None and not view.server.standby_signal
-    if phase is not Phase.STANDBY and view.leads and (unread or divergence.was_primary(control)):
+    role_is_unknown = control is None and not view.server.standby_signal
+    if phase is not Phase.STANDBY and view.leads and (role_is_unknown or divergence.was_primary(control)):
         return Role.PRIMARY
     return Role.DEMOTED if divergence.was_primary(control) else Role.REPLICA
 
 
 def member(view: ReadView) -> Member:
-    """The whole document."""
-    host, server = view.host, view.server
-    apart = view.cluster.upgrade.is_upgrade_subscriber(view.me)
-    tags = host.tags.excluded() if apart else host.tags  # clients must not find it as a replica either
-    up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
-    standby = server.phase is Phase.STANDBY
-    found = _problems_with_kinds(view)
+    """Returns the whole content of this member's key."""
+    host = view.host
+    server = view.server
+    is_upgrade_subscriber = view.cluster.upgrade.is_upgrade_subscriber(view.me)
+    # Clients must not find the subscriber of a live upgrade as a replica either.
+    tags = host.tags.excluded() if is_upgrade_subscriber else host.tags
+    is_up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
+    is_standby = server.phase is Phase.STANDBY
+    kind_by_problem = _problems_with_kinds(view)
     return Member(
         name=host.name,
         conn_url=host.conn_url,
         api_url=host.api_url,
         state=state(view),
-        role=Role.DEMOTED if apart else role(view),
+        role=Role.DEMOTED if is_upgrade_subscriber else role(view),
         version=host.version,
         site=host.site,
         timeline=server.timeline,
-        xlog_location=server.lsn if up and not apart else None,  # it says nothing of the cluster's WAL
-        receive_lsn=server.receive_lsn if standby else None,
-        replay_lsn=server.replay_lsn if standby else None,
-        replication_state=server.replication_state if standby and not server.restored_to else None,
+        # A subscriber's position says nothing about the cluster's WAL.
+        xlog_location=server.lsn if is_up and not is_upgrade_subscriber else None,
+        receive_lsn=server.receive_lsn if is_standby else None,
+        replay_lsn=server.replay_lsn if is_standby else None,
+        replication_state=server.replication_state if is_standby and not server.restored_to else None,
         delayed_by=server.delayed_by,
         replay_hangs=replay_progress.hangs(view),
         tags=sync_release.release_tags(tags) if _asks_for_release(view) else tags,
@@ -199,9 +208,9 @@ def member(view: ReadView) -> Member:
         proxy_url=host.proxy_url,
         recent_events=view.recall(OwnEvents).recent_events,
         overrides=server.overrides,
-        problems=tuple(found),
-        problem_kinds=tuple(found.values()),
-        unanswered=up and bool(server.problem),
+        problems=tuple(kind_by_problem),
+        problem_kinds=tuple(kind_by_problem.values()),
+        unanswered=is_up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
         drained=host.is_drained,
@@ -217,7 +226,7 @@ def member(view: ReadView) -> Member:
 
 
 def _checkpoint_pending(view: ReadView) -> bool:
-    """Whether pg_control has yet to carry the timeline that the primary here is on.
+    """Returns whether this primary has yet to make the checkpoint that writes its timeline into pg_control.
 
     For a primary that hangs, the last published value stays. If it has hung since its promotion, the checkpoint is pending.
     """
@@ -231,7 +240,7 @@ def _checkpoint_pending(view: ReadView) -> bool:
 
 
 def status(view: ReadView) -> Status:
-    """`/status` as the leader should write it."""
+    """Returns `/status` as the leader should write it."""
     before = view.cluster.status
     return Status(
         optime=view.server.lsn or before.optime,
@@ -244,7 +253,7 @@ def status(view: ReadView) -> Status:
 
 
 def final_status(view: ReadView) -> Status:
-    """`/status` after a clean stop: the shutdown checkpoint is what a candidate must have received."""
+    """Returns `/status` after a clean stop. Its position is the shutdown checkpoint, which a candidate must have."""
     before = view.cluster.status
     control = view.server.control
     return before._replace(optime=control.checkpoint_lsn) if control else before
@@ -254,9 +263,9 @@ def final_status(view: ReadView) -> Status:
 
 
 def archive_problems(view: View) -> tuple[str, ...]:
-    """What would prevent point-in-time recovery, as the leader sees it, a sentence each.
+    """Returns a sentence for each thing that would prevent point-in-time recovery. Only the leader reports them.
 
-    They change only with their cause: the member key is written for each change.
+    Their text changes only with their cause, because each change is a write of the member key.
     """
     if view.server.phase is not Phase.PRIMARY or not view.leads:
         return ()
@@ -264,7 +273,8 @@ def archive_problems(view: View) -> tuple[str, ...]:
 
 
 def _archiver_problem(view: View) -> str | None:
-    server, since = view.server, view.server.archive_failing_since
+    server = view.server
+    since = view.server.archive_failing_since
     if since is None or view.wall - since <= ARCHIVE_FAILING_FOR:
         return None
     last = f" since {_show_time(server.archived_at)}" if server.archived_at is not None else ""
@@ -272,22 +282,27 @@ def _archiver_problem(view: View) -> str | None:
 
 
 def _archive_hole_problem(view: View) -> str | None:
-    if not (last := view.server.archive_hole):
+    if not (last_missing := view.server.archive_hole):
         return None
-    return f"the WAL archive has a hole that ends with {last}: nothing later can be restored until the next base backup"
+    return (
+        f"the WAL archive has a hole that ends with {last_missing}: nothing later can be restored until the next base backup"
+    )
 
 
 def _backup_problem(view: View) -> str | None:
-    last, most = view.server.last_backup, view.settings.maximum_backup_age
-    if last is None or not most:
+    backup = view.server.last_backup
+    max_age = view.settings.maximum_backup_age
+    if backup is None or not max_age:
         return None
-    if last.fault:
-        return f"the last base backup is not known: {last.fault}"
-    if last.ended is None:
+    if backup.fault:
+        return f"the last base backup is not known: {backup.fault}"
+    if backup.ended is None:
         return "there is no base backup"
-    late = view.wall - last.ended > most
+    is_too_old = view.wall - backup.ended > max_age
     return (
-        f"the last base backup is of {_show_time(last.ended)}, which is longer ago than maximum_backup_age" if late else None
+        f"the last base backup is of {_show_time(backup.ended)}, which is longer ago than maximum_backup_age"
+        if is_too_old
+        else None
     )
 
 

@@ -1,5 +1,4 @@
-"""What this member did, as events: kept in memory, and in the member key until the leader has put them in the event history.
-Pure.
+"""This module records what this member does as events, and keeps them in its key until the leader has stored them.
 
 A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
 recorded once. A server that has stopped without a job is recorded as noticed.
@@ -36,20 +35,20 @@ from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 
 MAX_MESSAGE_LENGTH = 300
-"""Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
+"""Only this many characters of a failure are stored, because every cycle reads them. The log has the whole text."""
 _HELD_FOR = 5.0
 """The event of a start waits so many seconds for commits to work. Then it is recorded, and completed when they do."""
 
 
 class OpenEvent(NamedTuple):
-    """The event of the running job, and its start."""
+    """Holds the event of the running job, and the time at which the job began."""
 
     event: Event
     begun_at: Instant
 
 
 class HeldEvent(NamedTuple):
-    """The server is the primary, but its downtime lasts until the synchronous standbys have connected.
+    """Holds the event of a new primary whose write downtime lasts until the synchronous standbys have connected.
 
     A promotion is recorded meanwhile with a lower bound, because the event history must name the leader at once.
     """
@@ -65,6 +64,8 @@ class HeldEvent(NamedTuple):
 
 
 class OwnEvents(NamedTuple):
+    """Remembers this member's recent events, and those that are not complete yet."""
+
     open_event: OpenEvent | None = None
     recent_events: tuple[Event, ...] = ()
     """What this member did last, for its member key, oldest first."""
@@ -83,20 +84,21 @@ class OwnEvents(NamedTuple):
 
 
 def observe(view: View) -> OwnEvents:
-    """A new agent continues with the events in its own key. A job or request that has ended adds its event."""
-    found, own = view.recall(OwnEvents), view.cluster.member(view.me) if was_read(view) else None
-    if own is not None and view.memory.published is None and not found.recent_events:
-        found = found._replace(recent_events=own.recent_events)
-    if found.acquiring:
-        *earlier, taken = found.recent_events
-        found = found._replace(recent_events=(*earlier, taken._replace(at=stamp(view))), acquiring=False)
-    if found.held is not None:
-        found = _update_held_event(view, found, found.held)
+    """Returns the events, with one added for each job or request that has ended, and for a stop that no job made."""
+    events = view.recall(OwnEvents)
+    own_key = view.cluster.member(view.me) if was_read(view) else None
+    if own_key is not None and view.memory.published is None and not events.recent_events:
+        events = events._replace(recent_events=own_key.recent_events)
+    if events.acquiring:
+        *earlier, lock_event = events.recent_events
+        events = events._replace(recent_events=(*earlier, lock_event._replace(at=stamp(view))), acquiring=False)
+    if events.held is not None:
+        events = _update_held_event(view, events, events.held)
     for event in view.ended_requests:
-        found = _add(found, event)
+        events = _add(events, event)
     if view.ended is not None:
-        found = _record_ended_job(view, view.ended, found)
-    return _record_unexpected_stop(view, found)
+        events = _record_ended_job(view, view.ended, events)
+    return _record_unexpected_stop(view, events)
 
 
 def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
@@ -124,7 +126,7 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
 
 
 def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
-    """Records a stop that no job has made: that of an operator, or of the fence. A crash is told by the next start."""
+    """Records a stop that no job has made: that of an operator, or of the fence. The next start records a crash."""
     server = view.server
     if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
         events = events._replace(runs_as=None)
@@ -144,21 +146,25 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
 
 
 def stamp(view: View, at: Instant | None = None) -> str:
-    """UTC, ISO 8601, milliseconds: now, or `at` by the clock that the view was made with."""
+    """Returns the time `at`, or else the present, as an event's timestamp: UTC in ISO 8601, with milliseconds."""
     return event_model.stamp(view.wall - view.since(at))
 
 
 def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
-    """The events with the job that these effects begin, and with what they do at once."""
-    events, vacancy = view.recall(OwnEvents), view.recall(Vacancy)
+    """Returns the events, updated for the effects that `rule` has chosen in this cycle.
+
+    A job opens an event, which is recorded when the job ends. An effect that acts at once is recorded now.
+    """
+    events = view.recall(OwnEvents)
+    vacancy = view.recall(Vacancy)
     job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
     if write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
         events = events._replace(written_settings=write.document)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
     if closed is not None and was_read(view) and (reason := _why_unfulfilled(view, closed)):
-        asked = closed.request
+        request = closed.request
         unfulfilled = Event(
-            stamp(view), EventKind.UNFULFILLED, view.me, target=asked.candidate or "", rule=rule, by=asked.by
+            stamp(view), EventKind.UNFULFILLED, view.me, target=request.candidate or "", rule=rule, by=request.by
         )
         events = _add(events, unfulfilled._replace(why=reason))
     if any(isinstance(effect, KillServer) for effect in effects):
@@ -166,17 +172,17 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         killed = Event(stamp(view, downtime.seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why)
         return _add(events._replace(runs_as=None), killed)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
-        return events  # which is over when the new version serves
+        return events  # the upgrade's event stays open until the new version serves
     if job is not None:
         event = _event_at_job_start(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
-        former = vacancy.former_leader or ""
-        taken = Event(stamp(view), EventKind.LEAD, view.me, former, view.me, view.server.timeline, rule, why=why)
+        former_leader = vacancy.former_leader or ""
+        lock_event = Event(stamp(view), EventKind.LEAD, view.me, former_leader, view.me, view.server.timeline, rule, why=why)
         if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
-            taken = _with_request(view, taken._replace(standby_cluster=True))
-        taken = _as_upgrade_event(view, taken)
-        return _add(events, taken)._replace(acquiring=taken.what == EventKind.LEAD)
+            lock_event = _with_request(view, lock_event._replace(standby_cluster=True))
+        lock_event = _as_upgrade_event(view, lock_event)
+        return _add(events, lock_event)._replace(acquiring=lock_event.what == EventKind.LEAD)
     return events
 
 
@@ -194,24 +200,24 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
     return None if changed_since else f"{view.me} had become the leader before it was due"
 
 
-def _as_upgrade_event(view: ReadView, taken: Event) -> Event:
-    """The event of acquiring the leader lock, which after a live upgrade is that of the upgrade."""
+def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
+    """Returns the event of acquiring the leader lock, turned into the upgrade's event if it completes a live upgrade."""
     plan = view.cluster.upgrade
     if (plan.method, plan.step, plan.new_primary) != (LIVE, Step.UPGRADED, view.me):
-        return taken
+        return lock_event
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
-    former = taken.source or plan.leader  # an agent that started after the handover has seen no leader
-    return taken._replace(what=EventKind.UPGRADE, source=former, by=plan.by, why=why, refused=refused)
+    former_leader = lock_event.source or plan.leader  # an agent that started after the handover has seen no leader
+    return lock_event._replace(what=EventKind.UPGRADE, source=former_leader, by=plan.by, why=why, refused=refused)
 
 
 def _with_request(view: View, event: Event) -> Event:
     """Adds the request that has led to a change of leader, if one has."""
-    seen = view.recall(LeaderLoss)
-    request = view.cluster.failover_request if was_read(view) and failover_requests.due(view) else seen.switchover
+    loss = view.recall(LeaderLoss)
+    request = view.cluster.failover_request if was_read(view) and failover_requests.due(view) else loss.switchover
     if request is None:
         return event
-    leader_has_failed = bool(seen.leader) and seen.leader == event.source and seen.failed
+    leader_has_failed = bool(loss.leader) and loss.leader == event.source and loss.failed
     if request.switchover and (leader_has_failed or event.source not in ("", request.leader)):
         return event
     if not request.switchover and request.candidate not in (None, view.me):
@@ -221,31 +227,32 @@ def _with_request(view: View, event: Event) -> Event:
 
 
 def _event_at_job_start(view: View, job: Job) -> Event:
-    """What is known of a job when it begins."""
-    asked = (
+    """Returns a job's event, with what is known when the job begins."""
+    member_request = (
         view.member_request
         if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
         else None
     )
-    event = Event("", EventKind(job.event), view.me, by=asked.by if asked else job.by)
+    event = Event("", EventKind(job.event), view.me, by=member_request.by if member_request else job.by)
     request = view.cluster.failover_request if was_read(view) else None
-    due = was_read(view) and failover_requests.due(view)
+    request_is_due = was_read(view) and failover_requests.due(view)
     match job:
         case Promote():
-            seen, former = view.recall(LeaderLoss), view.recall(Vacancy).former_leader or ""
-            if former == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
-                former = seen.leader or former
-            event = _with_request(view, event._replace(source=former, target=view.me, by=""))
-            moved = event.request or (EventKind.FAILOVER if former not in ("", view.me) else EventKind.PROMOTION)
-            if moved == EventKind.FAILOVER and seen.leader == former:
+            loss = view.recall(LeaderLoss)
+            former_leader = view.recall(Vacancy).former_leader or ""
+            if former_leader == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
+                former_leader = loss.leader or former_leader
+            event = _with_request(view, event._replace(source=former_leader, target=view.me, by=""))
+            kind = event.request or (EventKind.FAILOVER if former_leader not in ("", view.me) else EventKind.PROMOTION)
+            if kind == EventKind.FAILOVER and loss.leader == former_leader:
                 # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
-                synchronous = seen.synchronous and not irreversible.lacks_replaced_wal(view)
-                event = event._replace(cause=seen.cause, synchronous=synchronous)
-            return event._replace(what=EventKind(moved))
+                synchronous = loss.synchronous and not irreversible.lacks_replaced_wal(view)
+                event = event._replace(cause=loss.cause, synchronous=synchronous)
+            return event._replace(what=EventKind(kind))
         case Stop():
-            fell = view.server.phase is Phase.PRIMARY
-            by = request.by if request and due and job.handover else ""
-            return event._replace(what=EventKind.DEMOTION if fell else EventKind.STOP, by=by)
+            was_primary = view.server.phase is Phase.PRIMARY
+            by = request.by if request and request_is_due and job.handover else ""
+            return event._replace(what=EventKind.DEMOTION if was_primary else EventKind.STOP, by=by)
         case StartPrimary():
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
@@ -255,7 +262,10 @@ def _event_at_job_start(view: View, job: Job) -> Event:
 
 
 def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
-    """The events with the event of the job that has just ended."""
+    """Completes and records the event of the job that has just ended.
+
+    If commits still wait for synchronous standbys, the event is held until they work (`HeldEvent`).
+    """
     open_event = events.open_event
     if open_event is None:
         return events
@@ -263,12 +273,12 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return events
     if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.cut_off is None):
         return events._replace(open_event=None)  # clients noticed nothing
-    stopped = ended.job.event in STOPS
+    is_stop = ended.job.event in STOPS
     # A shutdown that has begun goes on, even if the agent does not wait for its end.
-    goes_down = stopped and ended.cut_off is not None and view.server.phase in (Phase.STOPPING, Phase.DOWN)
+    goes_down = is_stop and ended.cut_off is not None and view.server.phase in (Phase.STOPPING, Phase.DOWN)
     failure = "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
     event = open_event.event._replace(failed=failure, timeline=view.server.timeline)
-    at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
+    at = ended.cut_off or open_event.begun_at if is_stop else ended.ended_at or view.now
     refused = downtime.ended_at(view, at) if ended.ok and ended.job.makes_writable else None
     refused = leader_loss.with_best_lower_bound(view, refused, at) if event.synchronous else refused
     if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
@@ -288,7 +298,10 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
 
 
 def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, job_took: float) -> bool:
-    """Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner."""
+    """Returns whether the former primary may still accept writes, so that no downtime is certain.
+
+    Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner.
+    """
     if event.what == EventKind.PROMOTION and event.source == view.me and view.settings.pair is None:
         return refused.min_s <= round(job_took, 3)  # no outage was seen before the promotion
     return event.what == EventKind.FAILOVER and view.settings.pause
@@ -319,10 +332,10 @@ def _with_wait(event: Event, waited: WriteDowntime) -> Event:
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:
-    """The events with `event` as the newest. A repeated failure changes nothing, unless it ends another request."""
+    """Returns the events with `event` as the newest. A repeated failure is left out, unless it ends another request."""
     last = events.recent_events[-1] if events.recent_events else None
-    again = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
+    is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
     ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.UNFULFILLED)
-    if again and not ends_request and (event.failed or event.what == EventKind.UNFULFILLED):
+    if is_repeated and not ends_request and (event.failed or event.what == EventKind.UNFULFILLED):
         return events
     return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])
