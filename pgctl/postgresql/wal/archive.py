@@ -21,8 +21,9 @@ _COMMAND_TIMEOUT = 60.0
 
 
 def archive_ready_segments(instance: Instance) -> None:
-    """Archives the rest of a crashed primary's WAL, which pg_rewind removes and point-in-time recovery may need. Ends with
-    the first failure.
+    """Archives the rest of a crashed primary's WAL, which pg_rewind removes and point-in-time recovery may need.
+
+    It stops at the first failure.
     """
     command = command_in(instance.options.parameters)
     for mark in sorted(_status_dir(instance).glob("*.ready")) if command else ():
@@ -39,7 +40,8 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
     """
     if control is None:
         return
-    command, segment = command_in(instance.options.parameters), control.redo_wal_file
+    command = command_in(instance.options.parameters)
+    segment = control.redo_wal_file
     done = _status_dir(instance) / f"{segment}.done"
     if not command or control.state != "shut down" or not segment or done.exists():
         return
@@ -55,14 +57,14 @@ def _status_dir(instance: Instance) -> Path:
 
 
 def archives_as_standby(parameters: Mapping[str, object]) -> bool:
-    """Whether a server with these parameters archives as a standby too."""
+    """Returns whether a server with these parameters archives as a standby too."""
     return str(parameters.get("archive_mode")).lower() == "always"
 
 
 def command_in(parameters: Mapping[str, object]) -> str:
-    """The archive_command of a server that archives; empty otherwise."""
-    on = archives_as_standby(parameters) or parse_bool(parameters.get("archive_mode"))
-    return str(parameters.get("archive_command") or "") if on else ""
+    """Returns the archive_command in these parameters, or an empty string if archive_mode is off."""
+    is_archiving = archives_as_standby(parameters) or parse_bool(parameters.get("archive_mode"))
+    return str(parameters.get("archive_command") or "") if is_archiving else ""
 
 
 def run_command(instance: Instance, command: str, name: str) -> int:
@@ -84,7 +86,10 @@ def _try_to_archive(instance: Instance, command: str, segment: str) -> bool:
 
 
 def expand_placeholders(command: str, *, path: str, name: str, **others: str) -> str:
-    """archive_command or restore_command: %p is the path, %f the name, %% a percent sign. Source: PostgreSQL 15, 26.3.1."""
+    """Fills in an archive_command or restore_command: %p is the path, %f the name, and %% a percent sign.
+
+    `others` has the values of further placeholders, by letter. Source: PostgreSQL 15, 26.3.1.
+    """
     values = {"%p": path, "%f": name, "%%": "%"} | {f"%{letter}": value for letter, value in others.items()}
     return re.sub("%.", lambda match: values.get(match[0], match[0]), command)
 
@@ -94,7 +99,8 @@ def archive_own_timeline(instance: Instance, control: ControlData | None, *, goe
 
     With `goes_on` the server stays on this timeline, and archives the last segment itself when it is full.
     """
-    wal, last = instance.wal_dir, control.redo_wal_file if control else ""
-    for path in wal.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
-        if path.suffix == ".history" or path.name < last or (path.name == last and not goes_on):
-            files.write(wal / "archive_status" / f"{path.name}.ready", "")
+    wal_dir = instance.wal_dir
+    last_segment = control.redo_wal_file if control else ""
+    for path in wal_dir.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
+        if path.suffix == ".history" or path.name < last_segment or (path.name == last_segment and not goes_on):
+            files.write(wal_dir / "archive_status" / f"{path.name}.ready", "")

@@ -1,4 +1,4 @@
-"""The segments that a promoted server has from its former primary, which may not have archived them.
+"""This module keeps the segments that a promoted server has from its former primary, which may not have archived them.
 
 A standby marks all that it receives as `.done`, so nobody archives what the former primary's archiver had yet to do. Marking
 them `.ready` would block the archiver on the first duplicate that archive_command refuses. So they lose their marks: the
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 
 class Backlog(NamedTuple):
-    """What is left to do since the promotion to `timeline`. It is kept in pg_wal, which a base backup does not copy."""
+    """Holds what is left to archive since the promotion to `timeline`. It is stored in pg_wal, which no clone copies."""
 
     timeline: int = 0
     held: tuple[str, ...] = ()
@@ -37,15 +37,15 @@ class Backlog(NamedTuple):
 
 
 def read(data_dir: Path) -> Backlog:
-    """Raises ServerError."""
-    found = json_values.fields(json_values.load(files.read_own(_file(data_dir)) or "{}"))
-    before, missing = (name if segments.is_name(name := str(found.get(key))) else "" for key in ("before", "missing"))
-    held = tuple(filter(segments.is_name, json_values.texts(found.get("held"))))
-    return Backlog(json_values.number(found.get("timeline")), held, before, missing)
+    """Reads the stored backlog, which is empty if there is no file. Raises ServerError."""
+    document = json_values.fields(json_values.load(files.read_own(_file(data_dir)) or "{}"))
+    before, missing = (name if segments.is_name(name := str(document.get(key))) else "" for key in ("before", "missing"))
+    held = tuple(filter(segments.is_name, json_values.texts(document.get("held"))))
+    return Backlog(json_values.number(document.get("timeline")), held, before, missing)
 
 
 def write(data_dir: Path, backlog: Backlog) -> None:
-    """Removes the file if nothing is left to do. Raises ServerError."""
+    """Stores the backlog, or removes its file if nothing is left to do. Raises ServerError."""
     if backlog.held or backlog.before:
         files.write_if_changed(_file(data_dir), file_versions.dumps(backlog._asdict()))
     else:
@@ -57,12 +57,12 @@ def _file(data_dir: Path) -> Path:
 
 
 def status_file(instance: Instance, name: str, state: str) -> Path:
-    """The file that says that a file of pg_wal is `ready` for the archiver, or `done`."""
+    """Returns the path of the mark which says that a file of pg_wal is `ready` for the archiver, or `done`."""
     return instance.wal_dir / "archive_status" / f"{name}.{state}"
 
 
 def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
-    """The complete segments of the ancestors in this history, newest first."""
+    """Yields the names of the complete segments of the ancestor timelines in this history, newest first."""
     if size and (switches := timelines.in_order(history).switches):
         for number in range(switches[-1].lsn // size - 1, 0, -1):
             timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
@@ -70,7 +70,7 @@ def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
 
 
 def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
-    """Holds what a standby with WAL up to `lsn` will inherit on `timeline`.
+    """Keeps checkpoints from removing what a standby with WAL up to `lsn` will inherit on `timeline`.
 
     A promotion begins a checkpoint, which on an idle server removes segments within milliseconds.
     """
@@ -79,7 +79,7 @@ def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
 
 
 def hold(instance: Instance, timeline: int) -> None:
-    """Holds what the server has inherited by its promotion to `timeline`: nothing, if it turns out not to archive."""
+    """Keeps checkpoints from removing what the server has inherited by its promotion, if it turns out to archive."""
     archives = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
     history = timeline_history.local_if_readable(instance, timeline) if archives else TimelineHistory(timeline)
     if history is not None:
@@ -89,15 +89,17 @@ def hold(instance: Instance, timeline: int) -> None:
 def _hold(instance: Instance, history: TimelineHistory) -> None:
     """Keeps the inherited segments from checkpoints. A failure is only logged."""
     try:
-        present, held, before = set(segments.names(instance)), list[str](), ""
-        former = set(read(instance.data_dir).held)
+        present = set(segments.names(instance))
+        held = list[str]()
+        newest_absent = ""
+        held_earlier = set(read(instance.data_dir).held)
         for name in inherited_segments(history, segments.size(instance)):
             if name not in present:
-                before = name
+                newest_absent = name
                 break
-            if name in former or not status_file(instance, name, "ready").exists():
+            if name in held_earlier or not status_file(instance, name, "ready").exists():
                 held.append(name)
-        write(instance.data_dir, Backlog(history.timeline, tuple(reversed(held)), before))
+        write(instance.data_dir, Backlog(history.timeline, tuple(reversed(held)), newest_absent))
         for name in held:
             files.remove_if_there(status_file(instance, name, "done"))
     except ServerError as error:

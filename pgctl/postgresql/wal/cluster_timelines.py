@@ -3,8 +3,8 @@
 With `recovery_target_timeline = latest` PostgreSQL follows every history file in the archive. That includes the file of a
 restored backup which archives to the same place by mistake. A fixed number instead of `latest` would need a restart at each
 failover. So restore_command returns no history file (`guarded`). A streaming standby gets history files from its upstream,
-before their WAL. For one that starts, or follows only through the archive, `bring` writes those that the DCS knows into
-pg_wal.
+before their WAL. For one that starts, or follows only through the archive, `write_history_files` writes those that the
+DCS knows into pg_wal.
 
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).
 """
@@ -22,12 +22,12 @@ _GUARD = "case %f in *.history) exit 1;; esac; "
 
 
 def guarded(command: str) -> str:
-    """A restore_command that brings WAL, but no history file."""
+    """Returns the restore_command with a prefix that makes it fetch WAL, but no history file."""
     return _GUARD + command if command else ""
 
 
 def unguarded(command: str) -> str:
-    """The restore_command without the prefix that `guarded` added."""
+    """Returns the restore_command without the prefix that `guarded` has added."""
     return command.removeprefix(_GUARD)
 
 
@@ -37,23 +37,28 @@ def write_history_files(instance: Instance, control: ControlData | None, known: 
     It removes the files of later timelines, as an upstream sends the real ones again, but keeps one that a leader may have
     just begun. Diverged data are left alone: what happens to them depends on the leader.
     """
-    line = known.line
+    cluster_history = known.line
     if control is None:
         return
-    own, reached = control.last_timeline, Lsn(max(control.checkpoint_lsn, control.minimum_recovery_lsn or 0))
-    history = timeline_history.local(instance, own) or TimelineHistory(own)
-    if not timelines.agree(history, line) or not timelines.can_follow(line, own, reached):
+    own_timeline = control.last_timeline
+    own_lsn = Lsn(max(control.checkpoint_lsn, control.minimum_recovery_lsn or 0))
+    own_history = timeline_history.local(instance, own_timeline) or TimelineHistory(own_timeline)
+    if not timelines.agree(own_history, cluster_history) or not timelines.can_follow(cluster_history, own_timeline, own_lsn):
         return
-    wal = instance.wal_dir
-    for path in wal.glob("????????.history"):
-        found = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
-        real = found.timeline <= known.newest and timelines.agree(found, line) and timelines.can_follow(found, own, reached)
-        if found.timeline > line.timeline and not real:
+    wal_dir = instance.wal_dir
+    for path in wal_dir.glob("????????.history"):
+        in_file = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
+        may_be_real = (
+            in_file.timeline <= known.newest
+            and timelines.agree(in_file, cluster_history)
+            and timelines.can_follow(in_file, own_timeline, own_lsn)
+        )
+        if in_file.timeline > cluster_history.timeline and not may_be_real:
             files.remove_if_there(path)
-    switches = {switch.timeline: switch for switch in (*line.switches, *history.switches)}
-    for timeline in range(own, line.timeline + 1):
-        before = [switches[each] for each in sorted(switches) if each < timeline]
-        path = wal / f"{timeline:08X}.history"
-        found = timelines.parse(timeline, files.read_text(path) or "")
-        if before and not (found.switches and timelines.agree(found, line)):
-            files.write(path, timelines.show(TimelineHistory(timeline, tuple(before))))
+    switches = {switch.timeline: switch for switch in (*cluster_history.switches, *own_history.switches)}
+    for timeline in range(own_timeline, cluster_history.timeline + 1):
+        ancestors = [switches[each] for each in sorted(switches) if each < timeline]
+        path = wal_dir / f"{timeline:08X}.history"
+        in_file = timelines.parse(timeline, files.read_text(path) or "")
+        if ancestors and not (in_file.switches and timelines.agree(in_file, cluster_history)):
+            files.write(path, timelines.show(TimelineHistory(timeline, tuple(ancestors))))

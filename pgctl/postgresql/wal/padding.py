@@ -61,12 +61,16 @@ def next_portion(rest: int, written: int, filled: int, seconds: float) -> int:
 
     The segment has room for `rest` bytes. So many were `written` in the `seconds` so far, of which `filled` are filling.
     """
-    crosses_briefly = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
-    spare = rest - (written - filled) / seconds * _UNTIL_STOP
-    if 0 <= spare <= crosses_briefly:
+    sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
+    room_left_at_stop = rest - (written - filled) / seconds * _UNTIL_STOP
+    if 0 <= room_left_at_stop <= sendable_in_a_moment:
         return 0
     # If the clients would overflow this segment, the next one has to be filled.
-    advance = crosses_briefly if spare < 0 else min(crosses_briefly, spare - crosses_briefly / 2)
+    advance = (
+        sendable_in_a_moment
+        if room_left_at_stop < 0
+        else min(sendable_in_a_moment, room_left_at_stop - sendable_in_a_moment / 2)
+    )
     return min(math.ceil(advance * filled / written), _LARGEST_PORTION)
 
 

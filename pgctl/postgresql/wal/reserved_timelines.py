@@ -1,4 +1,4 @@
-"""Placeholder history files, which make a promotion skip timeline numbers that other members have claimed.
+"""This module writes placeholder history files, so that a promotion skips timeline numbers that others have claimed.
 
 PostgreSQL chooses the first timeline for which it finds no history file. A placeholder holds only a comment, so no standby
 can follow its timeline. It must stay while a standby may come from an older timeline, as that asks for the history of every
@@ -24,19 +24,19 @@ from pgctl.primitives.units import Instant
 
 TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 _ARCHIVE_TIMEOUT = 10.0
-"""Seconds for the archive to say whether it has a file; PostgreSQL itself asks it for WAL next."""
+"""The archive gets this many seconds to say whether it has a file. PostgreSQL itself asks it for WAL next."""
 _PROBE_FILE = "pg_wal/pgctl_asked"
 _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_command')"
 
 
 def missing_files(instance: Instance, current: int, timeline: int) -> tuple[str, ...]:
-    """Names of the history files that are missing for `timeline` to be the next one after `current`; none for 0."""
+    """Returns the placeholders needed for a promotion from `current` to get `timeline`. For timeline 0 there are none."""
     names = (f"{skipped:08X}.history" for skipped in range(current + 1, timeline))
     return tuple(name for name in names if not (instance.wal_dir / name).exists())
 
 
 def free_in_archive(instance: Instance, command: str, timeline: int, deadline: Instant) -> int:
-    """The first number from `timeline` on without a history file in the archive, which other servers may use too.
+    """Returns the first number from `timeline` on that has no history file in the archive, which others may use too.
 
     The search ends if the archive does not answer in time. `command` is the restore_command; empty if there is no archive.
     """
@@ -49,11 +49,12 @@ def free_in_archive(instance: Instance, command: str, timeline: int, deadline: I
 
 
 def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Instant) -> tuple[str, ...]:
-    """The files of `names` that must be archived: the server archives, and its restore_command does not find them.
+    """Returns the files of `names` that must be archived: the server archives, and restore_command does not find them.
 
-    None if the server cannot be asked for its commands.
+    The result is empty if the server cannot be asked for its commands.
     """
-    mode, command = "off", ""
+    mode = "off"
+    command = ""
     if names:
         with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
             mode, command = conn.row(_COMMANDS, None, deadline)
@@ -64,7 +65,7 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
 
 
 def _may_be_in_archive(instance: Instance, command: str, name: str, until: Instant) -> bool:
-    """Whether the archive has the file. True also if it does not answer in time, so that no real file is replaced."""
+    """Returns whether the archive has the file, or does not answer in time. A real file must never be replaced."""
     path = instance.data_dir / _PROBE_FILE
     text = archive.expand_placeholders(cluster_timelines.unguarded(command), path=_PROBE_FILE, name=name, r="0" * 24)
     try:

@@ -28,8 +28,10 @@ from pgctl.primitives.units import Instant
 
 _COMPARED_BYTES = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
-_PAGE, _PAGE_HEADER = 1024, 40
-"""The smallest page of WAL, and the longest header before its first record."""
+_PAGE = 1024
+"""The smallest size that a page of WAL can have."""
+_PAGE_HEADER = 40
+"""The longest header that can precede a page's first record."""
 _READ = """SELECT encode(coalesce(pg_read_binary_file(%s, %s::bigint, %s::bigint, true),
                                   pg_read_binary_file(%s || '.partial', %s::bigint, %s::bigint, true)), 'hex')"""
 """A server that archives renames the segment in which it is promoted."""
@@ -46,20 +48,20 @@ def find_divergence(
     replayed: Lsn | None,
     deadline: Instant,
 ) -> Parting | None:
-    """How the local WAL diverged from that of `upstream`; None if no divergence is visible.
+    """Returns how the local WAL has diverged from that of `upstream`, or None if no divergence is visible.
 
-    `replayed` is the replay position of a standby that receives nothing.
+    `theirs` is the upstream's timeline history. `replayed` is the replay position of a standby that receives nothing.
     """
     if control is None:
         return None
     timeline = max(control.last_timeline, segments.newest_timeline(instance) or 0)
-    own = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
-    if replayed is not None and _passed_switch_point(instance, own, replayed, deadline):
+    own_history = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
+    if replayed is not None and _passed_switch_point(instance, own_history, replayed, deadline):
         return Parting.SEEN_BY_REWIND
-    if not timelines.agree(own, theirs):
+    if not timelines.agree(own_history, theirs):
         return Parting.UNSEEN if timeline == theirs.timeline else Parting.SEEN_BY_REWIND
-    begin = own.switches[-1].lsn if own.switches else Lsn(0)
-    known = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
+    timeline_start = own_history.switches[-1].lsn if own_history.switches else Lsn(0)
+    checkpoint_record = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
         if (
             replayed is not None
@@ -67,16 +69,18 @@ def find_divergence(
             and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
         ):
             return Parting.UNSEEN
-        record = known or _first_record(instance, timeline, begin, deadline)
-        left = timelines.fork_point(theirs, timeline)
-        shared = record is not None and (timeline == theirs.timeline or (left is not None and record < left))
-        if record is not None and shared and _record_differs(instance, upstream, timeline, record, deadline):
+        record = checkpoint_record or _first_record(instance, timeline, timeline_start, deadline)
+        upstream_fork_point = timelines.fork_point(theirs, timeline)
+        should_be_shared = record is not None and (
+            timeline == theirs.timeline or (upstream_fork_point is not None and record < upstream_fork_point)
+        )
+        if record is not None and should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
             return Parting.UNSEEN
     return None
 
 
 def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
-    """Whether a standby has replayed an earlier timeline beyond its switch point, so that no record follows its last one.
+    """Returns whether a standby has replayed an earlier timeline beyond its switch point, and so cannot continue.
 
     Its position is then inside a record of this timeline. If a record happens to end there, only the end of the earlier
     timeline's local WAL shows it.
@@ -95,26 +99,31 @@ def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn
 
 
 def _is_ahead_of_primary(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
-    """Whether `upstream` is a primary on this timeline, and its WAL ends before `replayed`. Raises ServerError."""
+    """Returns whether `upstream` is a primary on this timeline whose WAL ends before `replayed`. Raises ServerError."""
     rows = connection.ask(instance, upstream, _FLUSHED, None, deadline)
     return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < replayed for segment, flushed in rows)
 
 
 def _record_differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn, deadline: Instant) -> bool:
-    """Whether `upstream` has another record there; False where either has removed the segment. Raises ServerError."""
+    """Returns whether `upstream` has other bytes at `record`; False if either lacks the segment. Raises ServerError."""
     if not (size := segments.size(instance)):
         return False
-    name, offset, mine = segments.name_of(timeline, record, size), record % size, b""
+    name = segments.name_of(timeline, record, size)
+    offset = record % size
+    local_bytes = b""
     with suppress(OSError), (instance.wal_dir / name).open("rb") as file:
-        mine = os.pread(file.fileno(), _COMPARED_BYTES, offset)
-    if not mine:
+        local_bytes = os.pread(file.fileno(), _COMPARED_BYTES, offset)
+    if not local_bytes:
         return False
-    place = [f"pg_wal/{name}", offset, len(mine)]
-    ((found,),) = connection.ask(instance, upstream, _READ, place * 2, deadline)
-    return bool(found) and found != mine.hex()
+    file_range = [f"pg_wal/{name}", offset, len(local_bytes)]
+    ((remote_hex,),) = connection.ask(instance, upstream, _READ, file_range * 2, deadline)
+    return bool(remote_hex) and remote_hex != local_bytes.hex()
 
 
 def _first_record(instance: Instance, timeline: int, begin: Lsn, deadline: Instant) -> Lsn | None:
-    """The position of the first complete record from `begin` on. A segment may exist before its WAL. Raises ServerError."""
+    """Returns the position of the first complete record from `begin` on. Raises ServerError.
+
+    There may be none, because a segment can exist before its WAL.
+    """
     done = waldump.dump(instance, timeline, begin, deadline, "--limit=1")
     return next((lsns.parse(match[1]) for line in done.lines if (match := _RECORD.match(line))), None)

@@ -1,4 +1,4 @@
-"""The WAL segments in pg_wal, and the timeline of a running server by their names.
+"""This module lists and names the WAL segments in pg_wal, and finds a running server's timeline from their names.
 
 A segment's name consists of its timeline and its number. A server writes a segment of a later timeline only once it follows
 that timeline, whose history file says where it begins. Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
@@ -24,19 +24,19 @@ def is_name(name: str) -> bool:
 
 
 def names_in(wal: Path) -> list[str]:
-    """The names of the segments in a directory, sorted. Raises OSError."""
+    """Returns the names of the segments in a directory, sorted. Raises OSError."""
     return sorted(filter(_NAME.fullmatch, os.listdir(wal)))
 
 
 def names(instance: Instance) -> list[str]:
-    """The names of this server's segments, sorted; empty if pg_wal cannot be read."""
+    """Returns the names of this server's segments, sorted. The list is empty if pg_wal cannot be read."""
     with suppress(OSError):
         return names_in(instance.wal_dir)
     return []
 
 
 def size(instance: Instance) -> int:
-    """The size of a segment, which has its full size from the beginning; 0 if there is no segment."""
+    """Returns the size of a segment, or 0 if there is none. A segment has its full size from the beginning."""
     for name in names(instance):
         with suppress(OSError):  # it was recycled just now
             return (instance.wal_dir / name).stat().st_size
@@ -44,9 +44,9 @@ def size(instance: Instance) -> int:
 
 
 def last_write(instance: Instance) -> float | None:
-    """When the server last wrote to a segment, in seconds since 1970; None if unknown.
+    """Returns when the server last wrote to a segment, in seconds since 1970, or None if that is unknown.
 
-    Also None if it wrote none after pg_control: a start and a checkpoint write both, and are no sign of a commit.
+    It is also None if it wrote none after pg_control: a start and a checkpoint write both, and are no sign of a commit.
     """
     with suppress(OSError):
         last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)
@@ -56,45 +56,48 @@ def last_write(instance: Instance) -> float | None:
 
 
 def name_of(timeline: int, lsn: Lsn, size: int) -> str:
-    """The name of the segment with this position."""
+    """Returns the name of the segment that contains this position."""
     return f"{timeline:08X}{suffix(lsn, size)}"
 
 
 def suffix(lsn: Lsn, size: int) -> str:
-    """The name of the segment with this position, without the timeline."""
-    number, in_each = lsn // size, _BYTES_PER_LOG_ID // size
-    return f"{number // in_each:08X}{number % in_each:08X}"
+    """Returns the name of the segment that contains this position, without the timeline."""
+    number = lsn // size
+    segments_per_log_id = _BYTES_PER_LOG_ID // size
+    return f"{number // segments_per_log_id:08X}{number % segments_per_log_id:08X}"
 
 
 def start_of(name: str, size: int) -> Lsn:
-    """The position at which the segment of this name begins."""
+    """Returns the position at which the segment of this name begins."""
     return Lsn(int(name[8:16], 16) * _BYTES_PER_LOG_ID + int(name[16:], 16) * size)
 
 
 def timelines_with(instance: Instance, ending: str = "") -> list[int]:
-    """The timelines that have a segment with this suffix here, in ascending order."""
+    """Returns the timelines that have a segment here whose name has this ending, in ascending order."""
     return sorted({int(name[:8], 16) for name in names(instance) if name.endswith(ending)})
 
 
 def newest_timeline(instance: Instance) -> int | None:
-    """The latest timeline with a segment here, which the server is on or follows; None if there is none."""
+    """Returns the latest timeline with a segment here, which the server is on or follows, or None if there is none."""
     return max(timelines_with(instance), default=None)
 
 
 def end_of_files(instance: Instance, timeline: int, since: Lsn) -> Lsn:
-    """The end of the continuous files from `since` on; `since` if there are none."""
-    present, length, end = set(names(instance)), size(instance), since
-    while length and name_of(timeline, end, length) in present:
-        end = Lsn(end - end % length + length)
+    """Returns where the unbroken run of segments from `since` on ends, or `since` if its segment is missing."""
+    present = set(names(instance))
+    segment_size = size(instance)
+    end = since
+    while segment_size and name_of(timeline, end, segment_size) in present:
+        end = Lsn(end - end % segment_size + segment_size)
     return end
 
 
 def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
-    """The timeline of a standby that has replayed its WAL up to `lsn`; None if unknown."""
-    length = size(instance)
-    if not length or not lsn:
+    """Returns the timeline of a standby that has replayed its WAL up to `lsn`, or None if it is unknown."""
+    segment_size = size(instance)
+    if not segment_size or not lsn:
         return None
-    timelines = timelines_with(instance, suffix(Lsn(lsn - 1), length))
+    timelines = timelines_with(instance, suffix(Lsn(lsn - 1), segment_size))
     for timeline in reversed(timelines):
         # pg_rewind may leave a segment of the timeline that it undid, but removes the history file.
         history = timeline_history.local_if_readable(instance, timeline)
@@ -104,13 +107,14 @@ def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
 
 
 def timelines_within(instance: Instance, timeline: int, ending: str = "") -> list[int]:
-    """The ancestors of `timeline` that began and ended within one segment.
+    """Returns the ancestors of `timeline` that began and ended within one segment.
 
     `ending` is the suffix of that segment; the default is the segment in which `timeline` began.
     """
-    history, length = timeline_history.local_if_readable(instance, timeline), size(instance)
-    if history is None or not history.switches or not length:
+    history = timeline_history.local_if_readable(instance, timeline)
+    segment_size = size(instance)
+    if history is None or not history.switches or not segment_size:
         return []
-    ends = [(switch.timeline, suffix(switch.lsn, length)) for switch in history.switches]
+    ends = [(switch.timeline, suffix(switch.lsn, segment_size)) for switch in history.switches]
     ending = ending or ends[-1][1]
     return [timeline for (_, begin), (timeline, end) in pairwise(ends) if begin == end == ending]

@@ -1,4 +1,4 @@
-"""Timeline histories: the local server's from its files, another server's over a replication connection."""
+"""This module reads timeline histories: the local server's from its files, and another's over a replication connection."""
 
 from contextlib import suppress
 
@@ -14,7 +14,7 @@ from pgctl.primitives.units import Instant
 
 
 def local(instance: Instance, timeline: int) -> TimelineHistory | None:
-    """The content of pg_wal/<timeline>.history; None without the file. Raises ServerError."""
+    """Reads pg_wal/<timeline>.history. Returns None if there is no such file. Raises ServerError."""
     text = files.read_text(instance.wal_dir / f"{timeline:08X}.history")
     return timelines.parse(timeline, text) if text is not None else None
 
@@ -34,7 +34,9 @@ def local_if_readable(instance: Instance, timeline: int) -> TimelineHistory | No
 
 
 def remote(instance: Instance, upstream: Upstream, own: str, deadline: Instant) -> TimelineHistory:
-    """The timeline another server is on, and its ancestors. `own`: see `identify`. Raises ServerError.
+    """Returns the timeline that another server is on, with its ancestors. Raises ServerError.
+
+    `own` is the local system identifier, as for `identify`.
 
     Source: PostgreSQL 15, 55.4.
     """

@@ -31,14 +31,13 @@ _ALIGNMENT = 8
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
 _PAGE_HEADER = 24
-"""Bytes of the header of each other page."""
+"""The size in bytes of the header of every page but a segment's first."""
 _RECORD_HEADER = struct.Struct("=I4xQ")
 """The beginning of a record: its length, and the position of the record before. Source: xlogrecord.h, XLogRecord."""
 _SHORTEST_RECORD = 24
 _PAGE_ADDRESS_OFFSET = 8
-"""Where a page's header has its address."""
 _PAGES_BEFORE = 16
-"""Pages before the end from which pg_waldump starts: the last record may begin some pages earlier."""
+"""pg_waldump starts this many pages before the end, because the last record may span several pages."""
 
 
 def dump(
@@ -65,85 +64,93 @@ def dump(
 
 
 def measure_own_branch(instance: Instance, stretch: Stretch, deadline: Instant) -> LostWal:
-    """Counts a stretch of WAL which only this server has. Raises ServerError.
+    """Counts the bytes and commits in a stretch of WAL that only this server has. Raises ServerError.
 
     It is counted before anything repairs or replaces the data. A position is not enough: that of a crashed server is
     unknown, and WAL also grows without commits.
     """
     done = dump(instance, stretch.timeline, stretch.begin, deadline, "--stats=record", until=stretch.end)
-    found = _parse_statistics(done.lines)
-    if found is None:
+    lost_wal = _parse_statistics(done.lines)
+    if lost_wal is None:
         raise ServerError("could not count the WAL that only this server has", detail=done.quote)
-    return found
+    return lost_wal
 
 
 def _parse_statistics(lines: tuple[str, ...]) -> LostWal | None:
-    """The sums in the statistics. pg_waldump ends with an error where the WAL ends, after it has printed them."""
+    """Returns the totals of `pg_waldump --stats`, which prints them even though it fails where the WAL ends."""
     commits = sum(int(match[1]) for line in lines if (match := _COMMITS.match(line)))
     total = next((match for line in lines if (match := _TOTAL.match(line))), None)
     return LostWal(int(total[1]), commits) if total else None
 
 
 def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -> Lsn:
-    """The end of the last record after `since`, or `since`; no more than was found by the deadline."""
-    found, size = since, segments.size(instance)
+    """Returns the end of the last record after `since` that is found by the deadline, or `since` if there is none."""
+    end = since
+    size = segments.size(instance)
     with suppress(ServerError, OSError):
-        first = _first_page(instance, segments.name_of(timeline, since, size)) if size else None
+        first_page = _first_page(instance, segments.name_of(timeline, since, size)) if size else None
 
         def note(line: str) -> None:
-            nonlocal found
-            if first and (record := _RECORD.match(line)):
-                found = end_of_record(lsns.parse(record[2]), int(record[1]), first.size, first.page)
+            nonlocal end
+            if first_page and (record := _RECORD.match(line)):
+                end = end_of_record(lsns.parse(record[2]), int(record[1]), first_page.segment_size, first_page.page_size)
                 if line.rstrip().endswith("desc: SWITCH"):  # the rest of its segment is empty
-                    found = Lsn(-(-found // first.size) * first.size)
+                    end = Lsn(-(-end // first_page.segment_size) * first_page.segment_size)
 
         dump(instance, timeline, since, deadline, on_line=note)
-    return max(found, since)
+    return max(end, since)
 
 
 def end_of_record(begin: Lsn, length: int, segment: int, page: int) -> Lsn:
-    """The position after a record, counting the page headers that interrupt it."""
-    at, left = begin, -(-length // _ALIGNMENT) * _ALIGNMENT
-    while left > (room := page - at % page):
-        at, left = Lsn(at + room), left - room
-        at = Lsn(at + (_SEGMENT_HEADER.size if at % segment == 0 else _PAGE_HEADER))
-    return Lsn(at + left)
+    """Returns the position after a record, counting the page headers that interrupt it. All sizes are in bytes."""
+    position = begin
+    remaining = -(-length // _ALIGNMENT) * _ALIGNMENT
+    while remaining > (room := page - position % page):
+        position = Lsn(position + room)
+        remaining = remaining - room
+        position = Lsn(position + (_SEGMENT_HEADER.size if position % segment == 0 else _PAGE_HEADER))
+    return Lsn(position + remaining)
 
 
 def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
-    """Where the record after `end` would end, if it reaches into another page; None if no such record has begun on disk.
+    """Returns where the record after `end` would end, if one has begun on disk and reaches into another page; else None.
 
-    What follows the last record may be left over in a recycled segment. Such bytes do not point back into the WAL before.
-    A header that is not all there stands for the shortest record.
+    What follows the last record may be left over in a recycled segment. Such bytes do not point back into the WAL before. A
+    header that is not all there stands for the shortest record.
     """
-    size = segments.size(instance)
+    segment_size = segments.size(instance)
     try:
-        name = segments.name_of(end.timeline, end.lsn, size) if size else ""
-        first = _first_page(instance, name) if name else None
-        if first is None or first.address != segments.start_of(name, size):
+        name = segments.name_of(end.timeline, end.lsn, segment_size) if segment_size else ""
+        first_page = _first_page(instance, name) if name else None
+        if first_page is None or first_page.address != segments.start_of(name, segment_size):
             return None
-        page = first.page
-        begin = end.lsn + (0 if end.lsn % page else _PAGE_HEADER if end.lsn % size else _SEGMENT_HEADER.size)
+        page_size = first_page.page_size
+        begin: int = end.lsn
+        if begin % page_size == 0:  # the record begins after the page's header
+            begin += _PAGE_HEADER if begin % segment_size else _SEGMENT_HEADER.size
         with open(instance.wal_dir / name, "rb", buffering=0) as file:
-            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, page - begin % page), begin % size)
+            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, page_size - begin % page_size), begin % segment_size)
     except OSError:
         return None
     length, previous = _RECORD_HEADER.unpack(header) if len(header) == _RECORD_HEADER.size else (0, 0)
-    genuine = end.lsn - size < previous < end.lsn
-    found = end_of_record(Lsn(begin), max(length if genuine else 0, _SHORTEST_RECORD), size, page)
-    return found if found > begin - begin % page + page else None
+    points_back_into_wal = end.lsn - segment_size < previous < end.lsn
+    record_end = end_of_record(
+        Lsn(begin), max(length if points_back_into_wal else 0, _SHORTEST_RECORD), segment_size, page_size
+    )
+    next_page = begin - begin % page_size + page_size
+    return record_end if record_end > next_page else None
 
 
 class _FirstPage(NamedTuple):
     """The header of a segment's first page."""
 
     address: int
-    size: int
-    page: int
+    segment_size: int
+    page_size: int
 
 
 def _first_page(instance: Instance, name: str) -> _FirstPage | None:
-    """None if the file has no valid header. Raises OSError."""
+    """Reads the header of a segment's first page. Returns None if it is not valid. Raises OSError."""
     with open(instance.wal_dir / name, "rb", buffering=0) as file:
         content = file.read(_SEGMENT_HEADER.size)
     if len(content) < _SEGMENT_HEADER.size:
@@ -157,45 +164,46 @@ _cached_end: list[tuple[bytes, WalEnd]] = []
 
 
 def read_end(instance: Instance, deadline: Instant, timeline: int | None = None) -> WalEnd | None:
-    """The end of the local WAL on a timeline, by default the latest.
+    """Returns the end of the local WAL on a timeline, by default the latest.
 
-    None if no file shows it, UNKNOWN_END if the deadline passes.
+    It is None if no file shows it, and UNKNOWN_END if the deadline passes.
     """
     try:
         segment = _last_segment(instance, timeline)
         if segment is None:
             return None
-        name, (begin, size, page) = segment
+        name, (begin, segment_size, page_size) = segment
         with open(instance.wal_dir / name, "rb", buffering=0) as file:
 
-            def is_old(at: int) -> bool:
+            def is_old(page_number: int) -> bool:
                 """Whether the page has the address of another position, as all pages after the end do."""
-                address = os.pread(file.fileno(), 8, at * page + _PAGE_ADDRESS_OFFSET)
-                return int.from_bytes(address, sys.byteorder) != begin + at * page
+                address = os.pread(file.fileno(), 8, page_number * page_size + _PAGE_ADDRESS_OFFSET)
+                return int.from_bytes(address, sys.byteorder) != begin + page_number * page_size
 
-            fits = bisect_left(range(size // page), True, key=is_old)
-            content = os.pread(file.fileno(), page, (fits - 1) * page)
+            pages_in_use = bisect_left(range(segment_size // page_size), True, key=is_old)
+            last_page = os.pread(file.fileno(), page_size, (pages_in_use - 1) * page_size)
     except OSError:
         return None
-    since, timeline = Lsn(begin + max(0, fits - _PAGES_BEFORE) * page), int(name[:8], 16)
-    for last, end in _cached_end:
-        if last == content and end.timeline == timeline:
+    since = Lsn(begin + max(0, pages_in_use - _PAGES_BEFORE) * page_size)
+    timeline = int(name[:8], 16)
+    for cached_page, end in _cached_end:
+        if cached_page == last_page and end.timeline == timeline:
             return end
     end = WalEnd(timeline, find_end(instance, timeline, since, deadline))
     if instance.clock.now() >= deadline:
         return UNKNOWN_END
-    _cached_end[:] = [(content, end)]
+    _cached_end[:] = [(last_page, end)]
     return end
 
 
 def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _FirstPage] | None:
-    """The last segment in use, whose first page has the address that matches its name."""
+    """Returns the name and header of the last segment in use. A recycled one has an address that does not match its name."""
     names = segments.names(instance)
     names = [name for name in names if int(name[:8], 16) == (timeline or int(names[-1][:8], 16))]
 
     def is_recycled(name: str) -> bool:
         first = _first_page(instance, name)
-        return first is None or segments.start_of(name, first.size) != first.address
+        return first is None or segments.start_of(name, first.segment_size) != first.address
 
     count = bisect_left(names, True, key=is_recycled)  # there may be thousands, and those in use come first
     first = _first_page(instance, names[count - 1]) if count else None
