@@ -97,11 +97,10 @@ def recover_alone(view: View) -> Plan:
 
 def wait_for_operator(view: ReadView) -> Plan:
     """Leaves the data as it is, with all that only it has. A server that has diverged gets no WAL from elsewhere."""
-    why = (
-        server_facts.rebuild_allowed.why_not(view)
-        if not server_facts.rebuild_allowed(view)
-        else "no base backup can be taken"
-    )
+    if server_facts.rebuild_allowed(view):
+        why = "no base backup can be taken"
+    else:
+        why = server_facts.rebuild_allowed.why_not(view)
     scope = view.cluster.scope
     problem = "its data has diverged from the leader's"
     if view.missing_wal:

@@ -1,4 +1,4 @@
-"""What every situation maintains beside its own action: fence, configuration, slots, member key, status, history.
+"""Beside its own action, a cycle keeps the fence, the configuration, the slots and the keys in the DCS up to date.
 
 Each step compares the present state with the desired one, and does nothing if they agree.
 """
@@ -57,62 +57,69 @@ _WHILE_ALONE = 0.15
 
 
 def publish(view: View) -> Effects:
-    """Writes the own member key if it differs from the DCS's, and once after each start of the agent, as the old key is on
-    an older lease.
+    """Writes this member's key if it differs from the one in the DCS.
+
+    It is also written once after each start of the agent, because the old key is on an older lease.
     """
     if not was_read(view):
         return ()
     wanted = member_key.member(view)
     stored = view.cluster.member(view.me)
     is_current = stored is not None and stored == wanted._replace(cluster=stored.cluster)
-    known = is_current and view.memory.published is not None
-    return () if known else (PublishMember(wanted),)
+    needs_no_write = is_current and view.memory.published is not None
+    return () if needs_no_write else (PublishMember(wanted),)
 
 
 def fence(view: View, *, armed: bool) -> Effects:
+    """Arms or disarms the fence, unless it is known to be in that state."""
     return () if view.memory.fence_armed is armed else (MoveFence(armed),)
 
 
 def arm_fence(view: View) -> Effects:
     """Arms a busy leader's fence again after a pause has disarmed it."""
     writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
-    open_still = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
-    return () if open_still else fence(view, armed=True)
+    leave_disarmed = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
+    return () if leave_disarmed else fence(view, armed=True)
 
 
 def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
-    """Writes the server's configuration if it differs from the last one, or `again`."""
+    """Writes the server's configuration if it differs from the last one. With `again` it is written even if it does not."""
     if was_read(view):  # not in a job's configuration, as a job may replace the data
         wanted = replace(wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.to_keep(view))
-    written = view.memory.conf == wanted and not again and not _may_need_other_password(view, wanted)
-    recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
-    down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
-    return () if written or recovers or down or (wanted.standby and _opens_as_primary(view)) else (WriteConf(wanted),)
+    is_current = view.memory.conf == wanted and not again and not _may_need_other_password(view, wanted)
+    recovers_backup = bool(view.server.to_recover)  # by an operator's settings, which are left alone
+    is_down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
+    would_misconfigure_primary = wanted.standby and _opens_as_primary(view)
+    return () if is_current or recovers_backup or is_down or would_misconfigure_primary else (WriteConf(wanted),)
 
 
 def _opens_as_primary(view: View) -> bool:
-    """Whether a primary is in crash recovery. With a standby's configuration its commits would then wait for nobody."""
+    """Returns whether a primary is in crash recovery. With a standby's configuration its commits would wait for nobody."""
     was_primary = view.memory.conf is not None and not view.memory.conf.standby
     return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
 
 def _may_need_other_password(view: View, wanted: ServerConfig) -> bool:
-    """Whether the upstream may accept only the other of two passwords by now. Not asked in a race, as it takes time."""
-    led = was_read(view) and view.cluster.leader is not None
-    return view.host.two_passwords and wanted.standby and led and view.server.replication_state != "streaming"
+    """Returns whether this standby may fail to stream because its upstream now accepts only the other of two passwords.
+
+    The check is skipped during an election, because it is slow.
+    """
+    has_leader = was_read(view) and view.cluster.leader is not None
+    return view.host.two_passwords and wanted.standby and has_leader and view.server.replication_state != "streaming"
 
 
 def leading(view: ReadView) -> Plan:
-    """For a leader with a running primary: repairs the cluster's keys, keeps slots, and publishes the position."""
-    sync, synchronous = next_step.choose(view), view.settings.synchronous
+    """Returns the routine of a leader with a running primary: it repairs keys, keeps slots, and publishes its position."""
+    sync_step = next_step.choose(view)
+    synchronous = view.settings.synchronous
     reported, memory = report(view, callbacks.PRIMARY)
     effects = (
         *fence(view, armed=not view.settings.pause),
         *repair_records(view),
         *close_fulfilled_request(view),
         *topology(view),
-        *filter(None, (sync.write,)),
-        *conf(view, replace(upstreams.primary_conf(view), sync_names=sync.names), again=sync.rewrite),
+        *filter(None, (sync_step.write,)),
+        *conf(view, replace(upstreams.primary_conf(view), sync_names=sync_step.names), again=sync_step.rewrite),
         *next_step.nudge_standbys(view),
         *replication_slots(view, leading=True),
         *history(view),
@@ -120,21 +127,27 @@ def leading(view: ReadView) -> Plan:
         *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
     expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).measures_wait
-    is_unsettled = sync.pending or sync.awaits or expects_standby or first_checkpoint.is_outstanding(view)
-    watch = synchronous and not is_unsettled and only_positions(effects)
-    wake_in = WATCH_EVERY if synchronous and not watch else None
-    if sync.pending or expects_standby:
-        wake_in = next_step.SOON if sync.pending else _WHILE_ALONE
-    return Plan(effects, memory, wake_in, sync.reason, synchronous, sync.alarm, watch)
+    is_unsettled = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
+    watch_server = synchronous and not is_unsettled and only_positions(effects)
+    wake_in = WATCH_EVERY if synchronous and not watch_server else None
+    if sync_step.pending or expects_standby:
+        wake_in = next_step.SOON if sync_step.pending else _WHILE_ALONE
+    return Plan(effects, memory, wake_in, sync_step.reason, synchronous, sync_step.alarm, watch_server)
 
 
 def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
-    """The last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
+    """Returns the last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
     status = member_key.status(view)
-    written = () if status == view.cluster.status else (WriteStatus(status),)
+    status_write = () if status == view.cluster.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
-    recorded, memory = event_history.update(view, memory)
-    return (*written, *publish(view), *callbacks.on_agent_start(view, role), *recorded, *replaced_data(view)), memory
+    event_writes, memory = event_history.update(view, memory)
+    return (
+        *status_write,
+        *publish(view),
+        *callbacks.on_agent_start(view, role),
+        *event_writes,
+        *replaced_data(view),
+    ), memory
 
 
 def replaced_data(view: View) -> Effects:
@@ -144,36 +157,51 @@ def replaced_data(view: View) -> Effects:
 
 
 def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
-    """Whether a cycle with these effects wrote only positions. Then a probe of the server each second is enough until the
-    next one is due.
+    """Returns whether these effects write nothing but WAL positions.
+
+    After such a cycle it is enough to probe the server each second until the next one is due.
     """
     return all(isinstance(effect, WriteStatus | PublishMember) for effect in effects)
 
 
 def unchanged(view: View, server: ServerState) -> bool:
-    """Whether a cycle with this server would do no more than the last one. `view` is that one's, with the memory it left."""
+    """Returns whether a cycle with this state of the server would do no more than the last cycle.
+
+    `view` is the view of the last cycle, with the memory that it left.
+    """
     if (
         not was_read(view)
         or slow.suspected(view, server)
         or _state_without_positions(server) != _state_without_positions(view.server)
     ):
         return False
-    keeping = next_step.choose(replace(view, server=server))
-    return keeping.write is None and not keeping.pending
+    sync_step = next_step.choose(replace(view, server=server))
+    return sync_step.write is None and not sync_step.pending
 
 
 def _state_without_positions(server: ServerState) -> tuple[object, ...]:
-    """All that a leader acts upon, except positions."""
+    """Returns all of the server's state that a leader acts upon, except the WAL positions."""
     senders = {(sender.application_name, sender.client_addr, sender.state) for sender in server.senders}
-    return (server.phase, server.postmaster, server.timeline, server.checkpoint_timeline, server.sync_names,
-            server.synchronous_commit, server.local_commits, server.pending_restart, senders)  # fmt: skip
+    return (
+        server.phase,
+        server.postmaster,
+        server.timeline,
+        server.checkpoint_timeline,
+        server.sync_names,
+        server.synchronous_commit,
+        server.local_commits,
+        server.pending_restart,
+        senders,
+    )
 
 
 def topology(view: ReadView) -> Effects:
     """Writes `/failsafe` while the mode is on, and once in each term as the leader in any case: see `failover.failsafe`."""
     wanted = failsafe.topology(view)
-    known = view.recall(Topology).stored is not None and view.cluster.failsafe == wanted
-    return () if known or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.cluster.revision("failsafe")),)
+    is_current = view.recall(Topology).stored is not None and view.cluster.failsafe == wanted
+    return (
+        () if is_current or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.cluster.revision("failsafe")),)
+    )
 
 
 def replication_slots(view: ReadView, *, leading: bool) -> Effects:
@@ -183,8 +211,8 @@ def replication_slots(view: ReadView, *, leading: bool) -> Effects:
 
 def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
     """Changes physical slots at once, logical ones beside the cycle."""
-    found: list[Request[Answer]] = [SetSlots(physical)] if physical != SlotPlan() else []
-    return (*found, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(found)
+    effects: list[Request[Answer]] = [SetSlots(physical)] if physical != SlotPlan() else []
+    return (*effects, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(effects)
 
 
 def history(view: ReadView) -> Effects:
@@ -193,23 +221,31 @@ def history(view: ReadView) -> Effects:
     So may a later promotion of a standby cluster, which has the remote primary's history: the claim is raised as well, where
     PostgreSQL has skipped numbers that the archive has.
     """
-    known, timeline, own = view.cluster.history, view.server.timeline, view.server.history
-    if not timeline or timeline == 1 or (known.timeline == timeline and (own is None or timelines.agree(own, known.line))):
+    stored = view.cluster.history
+    timeline = view.server.timeline
+    own_history = view.server.history
+    if not timeline or timeline == 1:
         return ()
-    skipped = 0 < view.cluster.timeline_claim.timeline < timeline
-    claimed = (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")),) if skipped else ()
-    return (*claimed, WriteHistory(timeline, known, view.settings.max_timelines_history))
+    is_current = stored.timeline == timeline and (own_history is None or timelines.agree(own_history, stored.line))
+    if is_current:
+        return ()
+    numbers_were_skipped = 0 < view.cluster.timeline_claim.timeline < timeline
+    write = WriteHistory(timeline, stored, view.settings.max_timelines_history)
+    if numbers_were_skipped:
+        return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")), write)
+    return (write,)
 
 
 def repair_records(view: ReadView) -> Effects:
     """Writes the cluster's identifier and its settings into the DCS if they are missing."""
-    identifier, document = view.server.system_identifier, remote_primary.initial_config(view)
-    found: list[Request[Answer]] = []
+    identifier = view.server.system_identifier
+    document = remote_primary.initial_config(view)
+    effects: list[Request[Answer]] = []
     if view.cluster.known_identifier is None and identifier:
-        found.append(WriteInitialize(identifier, view.cluster.revision("initialize")))
+        effects.append(WriteInitialize(identifier, view.cluster.revision("initialize")))
     if view.cluster.config is None and document is not None:
-        found.append(WriteConfig(document, view.cluster.revision("config")))
-    return tuple(found)
+        effects.append(WriteConfig(document, view.cluster.revision("config")))
+    return tuple(effects)
 
 
 def restore_settings(view: ReadView) -> Plan:
@@ -219,14 +255,12 @@ def restore_settings(view: ReadView) -> Plan:
 
 
 def close_fulfilled_request(view: ReadView) -> Effects:
-    """Closes a request for another leader than the former one, as this member is the leader now, and says if it named
-    another candidate.
-    """
+    """Closes a request that is fulfilled now that this member is the leader, and notes if it named another candidate."""
     request = view.cluster.failover_request
     if request is None or not failover_requests.fulfilled(view):
         return ()
-    other = request.candidate not in (None, view.me)
-    return failover_requests.close(view, f"{view.me} took over, not {request.candidate}" if other else "")
+    names_another = request.candidate not in (None, view.me)
+    return failover_requests.close(view, f"{view.me} took over, not {request.candidate}" if names_another else "")
 
 
 def close_replaced_request(view: ReadView) -> Effects:
@@ -242,23 +276,23 @@ def close_replaced_request(view: ReadView) -> Effects:
 
 
 def following(view: ReadView) -> Plan:
-    """For a running standby: disarms the fence, sets the upstream, and keeps the slots for the other members."""
+    """Returns the routine of a standby: it disarms the fence, sets the upstream, and keeps slots for the other members."""
     memory = view.memory.put(ReleaseRequest())
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
         return Plan(publish(view), memory)
     effects: list[Request[Answer]] = []
-    led = view.cluster.leader is not None
+    has_leader = view.cluster.leader is not None
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
         # A server that starts, stops or does not answer may still be a primary.
         effects += fence(view, armed=False)
     if vote.must_detach(view):
         effects += detach(view)
-    elif led or memory.conf is not None:
+    elif has_leader or memory.conf is not None:
         # Without a leader a new agent knows no upstream, so the server keeps the one that it has.
         effects += conf(view, reset_guard.standby_conf(view))
-    if led:
-        # Nothing may delay a race; missing slots are created after it.
+    if has_leader:
+        # Nothing may delay an election, so missing slots are created after it.
         effects += replication_slots(view, leading=False)
         effects += replaced_data(view)
     effects += publish(view)
@@ -282,10 +316,10 @@ def quiet(view: View) -> Plan:
 
 
 def add(plan: Plan, *effects: Request[Answer], **changes: object) -> Plan:
-    """`plan` with further effects after its own, and with replaced fields."""
+    """Returns the plan with further effects after its own, and with the given fields replaced."""
     return replace(plan, effects=(*plan.effects, *effects), **changes)  # type: ignore[arg-type]
 
 
 def election_revisions(view: ReadView) -> dict[str, Revision]:
-    """The keys that decide a race, with the revisions that this view had."""
+    """Returns the revisions of the keys that an election rests on. The lock is acquired only if none has changed."""
     return {key: view.cluster.revision(key) for key in ("sync", "failover", "config", "initialize", "failsafe")}

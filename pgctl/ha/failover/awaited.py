@@ -1,21 +1,23 @@
-"""A member whose server still recovers: what it reports to the others, and how long they wait for it. Pure.
+"""This module decides how long an election waits for a member whose server still recovers. It does no I/O.
 
 After a power cut all hosts start together. The former leader has the last commits, and its server recovers longest.
 
-Invariant. Of the members that answer, one whose server recovers, and that has more WAL than this one, is waited for, as long
-as a crashed primary has to come up: `primary_start_timeout`. A member reports how far its WAL goes only while nothing
-prevents it from coming up and taking over; one that does not report it holds up no other.
+Invariant: this member waits for each member that answers, still recovers, and has more WAL. It waits for as long as a
+crashed primary has to come up, which is `primary_start_timeout`. A member reports where its WAL ends only while nothing
+prevents it from coming up and taking over. A member that does not report that holds up no other.
 
-Where `/sync` says who may be promoted there is no wait, for such a member has every commit that was acknowledged
-(`sync.planner`). If its data has become stale since, it waits for each member that has more by any sign, and does not hold
-the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it waits for the
-synchronous standbys, unless a member answers that had all WAL of which the DCS knows. Nor does it keep the leader lock on
-the word of a member that cannot tell its current position: without a leader, every member probes its server again.
-It waits for a synchronous standby that may not be promoted as well, until it has fetched the WAL that it lost.
+With synchronous replication a member that `/sync` names does not wait, because it has every acknowledged commit
+(`sync.planner`). But if its data has become stale since, it waits for each member that shows any sign of more WAL, and does
+not hold the leader lock meanwhile.
 
-The last leader is also waited for while its host is up and its agent is not, if this agent has seen no leader yet either:
-both have just started, as after a power cut. If only an agent has ended, the others have seen it as the leader, and take
-over. That member reports nothing and may never return, so it has only a ttl.
+A former leader whose host has just started cannot know whether its data is complete. So it waits for the synchronous
+standbys, unless a member answers that has all WAL of which the DCS knows. It also releases the leader lock if a member
+cannot tell its current position, because every member probes its server again when there is no leader. It even waits for a
+synchronous standby that may not be promoted, until it has fetched the lost WAL from that standby.
+
+The former leader is also awaited while its host is up and its agent is not, provided that this agent has seen no leader yet.
+Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as the
+leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
 """
 
 from dataclasses import replace
@@ -36,18 +38,23 @@ from pgctl.model.wal import lsns
 
 
 def reported_wal_end(view: View) -> WalEnd | None:
-    """How far the server here will get by its own WAL; None if it runs, failed to start, or would be ineligible."""
-    server, job = view.server, view.job
-    busy = job is not None and not job.ended and not isinstance(job.job, StartStandby | StartPrimary | Restart)
-    failed = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS or view.recall(Downtime).gave_up_at is not None
-    ineligible = failed or failover_requests.handing_over(view) or server.restored_to
-    if server.phase not in (Phase.DOWN, Phase.STARTING) or busy or ineligible:
+    """Returns where the WAL of the recovering server here ends, so that other members can wait for it.
+
+    Returns None if they should not wait: the server runs already, has failed to start, or would not be eligible.
+    """
+    server = view.server
+    running = view.running
+    is_busy_otherwise = running is not None and not isinstance(running.job, StartStandby | StartPrimary | Restart)
+    fails_to_start = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS
+    has_given_up = view.recall(Downtime).gave_up_at is not None
+    is_ineligible = fails_to_start or has_given_up or failover_requests.handing_over(view) or server.restored_to
+    if server.phase not in (Phase.DOWN, Phase.STARTING) or is_busy_otherwise or is_ineligible:
         return None
     return server.wal_end or (UNKNOWN_END if server.control is None else None)
 
 
 def members(view: ReadView) -> tuple[PeerStatus, ...]:
-    """The members to wait for."""
+    """Returns the members for which this one still waits, because they may have more WAL."""
     if view.peers is None:
         return ()
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
@@ -61,15 +68,15 @@ def members(view: ReadView) -> tuple[PeerStatus, ...]:
 
 
 def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
-    """Whether that is a synchronous standby of this member that cannot take over, but has sound WAL for `catch_up`."""
+    """Returns whether the peer is this member's synchronous standby, and cannot take over, but has WAL for `catch_up`."""
     sync = view.cluster.sync
-    own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
-    fetches = own_standby and bool(view.settings.failover_catchup_timeout)
-    return fetches and election.is_wal_donor(candidates.election_for(view), peer)
+    is_own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
+    may_fetch_from_it = is_own_standby and bool(view.settings.failover_catchup_timeout)
+    return may_fetch_from_it and election.is_wal_donor(candidates.election_for(view), peer)
 
 
 def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
-    """Whether that member may have WAL that this one must not give up."""
+    """Returns whether the peer may have WAL that this member must not give up."""
     if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
     if own_data.lost_own_wal(view):
@@ -80,27 +87,27 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
 
 
 def _no_current_member_answers(view: ReadView) -> bool:
-    """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
-    known = max(view.cluster.status.optime, 1)
-    return own_data.may_have_lost_wal(view) and all(peer.lacks(known) for peer in view.peers or ())
+    """Returns whether the data here may be stale, and no member answers that has the position in `/status`."""
+    last_known_lsn = max(view.cluster.status.optime, 1)
+    return own_data.may_have_lost_wal(view) and all(peer.lacks(last_known_lsn) for peer in view.peers or ())
 
 
 def _is_sync_standby_without_position(view: ReadView, peer: PeerStatus) -> bool:
-    """Whether `/sync` names that member, and it has data, but has not reported how much.
+    """Returns whether `/sync` names the peer, and the peer has data, but has not reported its WAL position.
 
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
     """
     sync = view.cluster.sync
-    empty = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
-    listed = sync.is_standby(peer.name) or (bool(sync.standbys) and empty.issuperset(sync.standbys))
-    return view.cluster.synchronous and listed and not peer.position and peer.name not in empty
+    without_data = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
+    may_have_commits = sync.is_standby(peer.name) or (bool(sync.standbys) and without_data.issuperset(sync.standbys))
+    return view.cluster.synchronous and may_have_commits and not peer.position and peer.name not in without_data
 
 
 def _time_left(view: ReadView, peer: PeerStatus) -> float:
-    """Seconds for which this member still waits for that one.
+    """Returns the seconds for which this member still waits for the peer.
 
-    One that does not report a recovery has a ttl, unless it may have synchronous commits that are lost here, or the data
-    here is stale.
+    A peer that does not report a recovery gets only one TTL, unless it may have synchronous commits that are lost here, or
+    the data here is stale.
     """
     limit = view.settings.primary_start_timeout
     if peer.wal_end is None and not (view.cluster.synchronous or own_data.lost_own_wal(view)):
@@ -109,32 +116,36 @@ def _time_left(view: ReadView, peer: PeerStatus) -> float:
 
 
 def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
-    """Whether that member has more WAL than the stale data here: as it says, as `/status` does, or as `/sync` does, which
-    names it. One that runs and can take over is left to the election.
+    """Returns whether the peer has more WAL than the stale data here.
+
+    The evidence is the peer's own report, the position of its slot in `/status`, or its name in `/sync`. A peer that runs
+    and can take over does not count, because the election deals with it.
     """
-    end = own_data.wal_end(view)
-    if end is None:
+    own_end = own_data.wal_end(view)
+    if own_end is None:
         return False
-    own = replace(own_data.status(view), wal_end=end)
+    own_status = replace(own_data.status(view), wal_end=own_end)
     if peer.reachable:
-        return peer.timeline == end.timeline and peer.position > end.lsn and _is_wal_donor(view, peer)
+        return peer.timeline == own_end.timeline and peer.position > own_end.lsn and _is_wal_donor(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
-        return peer.wal_end.lsn > end.lsn
-    starts = peer.wal_end is not None or peer.unserved
-    confirmed = starts and own.lacks(view.cluster.status.slots.get(slot_name(peer.name), 0)) > 0
-    return confirmed or _is_sync_standby_without_position(view, peer)
+        return peer.wal_end.lsn > own_end.lsn
+    is_starting = peer.wal_end is not None or peer.unserved
+    slot_is_ahead = is_starting and own_status.lacks(view.cluster.status.slots.get(slot_name(peer.name), 0)) > 0
+    return slot_is_ahead or _is_sync_standby_without_position(view, peer)
 
 
 def describe(view: ReadView) -> str:
-    """Which members this one waits for, why, and until when."""
+    """Returns a message that says which members this one waits for, why, and until when."""
     peers = members(view)
     until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
-    ends = (
+    peer_positions = (
         f"{peer.name} has not reported yet how much WAL it has"
         if peer.outdated or not peer.position
         else f"{peer.name} has WAL up to {lsns.show(peer.position)}"
         for peer in peers
     )
-    end = own_data.wal_end(view)
-    own = lsns.show(end.lsn) if end is not None else "an unknown position"
-    return f"{', '.join(ends)}; here it ends at {own}; the wait ends at {until:%H:%M:%S} UTC at the latest"
+    own_end = own_data.wal_end(view)
+    own_position = lsns.show(own_end.lsn) if own_end is not None else "an unknown position"
+    return (
+        f"{', '.join(peer_positions)}; here it ends at {own_position}; the wait ends at {until:%H:%M:%S} UTC at the latest"
+    )

@@ -1,7 +1,7 @@
-"""The election as this member sees it: whom to ask, whether it may take over, and who goes first. Pure.
+"""This module is a member's side of the election: whom it asks, whether it may take over, and who goes first.
 
-`model.failover.failover_outcome` holds the election, and has its proof. This adds what only a member knows, and how long it
-waits.
+`model.failover.failover_outcome` holds the election, and has its proof. This module adds what only the member itself knows,
+and how long it waits. It does no I/O.
 
 With synchronous replication the winner has every acknowledged commit, so a member with still more WAL gets only a moment to
 go first. But the data directory of the leader that `/sync` names may have been replaced, so that one lets a voter with more
@@ -40,46 +40,62 @@ BACKOFF_WITHOUT_WAL = 1.5
 
 
 def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
-    """(name, api_url) of the other members to ask: of the last view with a leader, of this one, and of `/failsafe`."""
+    """Returns the name and API URL of each other member to ask in an election.
+
+    The members come from the last view that had a leader, from this view, and from `/failsafe`.
+    """
     known = {member.name: member for member in view.recall(Vacancy).known_members}
     known.update({member.name: member for member in view.cluster.members})
-    topology = view.cluster.failsafe_members
-    urls = dict(topology)
+    failsafe_members = view.cluster.failsafe_members
+    urls = dict(failsafe_members)
     urls |= {name: member.api_url for name, member in known.items() if member.api_url}
-    passed: set[str] = {name for name, member in known.items() if not _must_be_asked(view, member)}
-    if view.me not in topology:
-        passed -= set(topology)  # all of them must answer before this member may take over
-    return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in passed)
+    skipped: set[str] = {name for name, member in known.items() if not _must_be_asked(view, member)}
+    if view.me not in failsafe_members:
+        skipped -= set(failsafe_members)  # all of them must answer before this member may take over
+    return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in skipped)
 
 
 def _must_be_asked(view: ReadView, member: Member) -> bool:
-    """Whether to ask this member. An election with voters asks only them, unless the data here is in doubt."""
+    """Returns whether the election needs that member's answer.
+
+    With synchronous replication it needs only the members in `/sync`, unless there is still a leader, a request names the
+    member, or the data here is in doubt.
+    """
     request = view.cluster.failover_request
-    named = request is not None and request.candidate == member.name
-    if (named and request is not None and request.restored_to) or member.name == early_loss.doubted(view):
+    is_requested = request is not None and request.candidate == member.name
+    is_at_recovery_target = is_requested and request is not None and request.restored_to
+    if is_at_recovery_target or member.name == early_loss.doubted(view):
         return True
     if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
     if not view.cluster.synchronous:
         return not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.voters(view)
-    in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
-    possible = not member.tags.nofailover and (view.cluster.leader is not None or named or in_doubt)
-    return view.cluster.sync.lists(member.name) or possible
+    own_data_in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
+    may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested or own_data_in_doubt)
+    return view.cluster.sync.lists(member.name) or may_be_candidate
 
 
 def _may_donate_wal(view: ReadView, member: Member) -> bool:
-    """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it.
+    """Returns whether a candidate might fetch WAL from that member, which may not be promoted itself (`catch_up`).
 
-    A server of another major version has none of the cluster's WAL, and would be taken for a primary.
+    A requested failover does not wait for that. A server of another major version has none of the cluster's WAL, and would
+    be taken for a primary.
     """
     if view.cluster.upgrade.is_upgrade_subscriber(member.name):
         return False
-    requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
-    return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.standby_cluster(view) is None
+    request_has_priority = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
+    return (
+        bool(view.settings.failover_catchup_timeout)
+        and not request_has_priority
+        and remote_primary.standby_cluster(view) is None
+    )
 
 
 def unaware_members(view: View) -> tuple[str, ...]:
-    """Members that answered, but have not probed their server since the leader vanished; none after the grace."""
+    """Returns the members that answered, but have not probed their server since the leader vanished.
+
+    After NOTICE_GRACE the election no longer waits for them, and none is returned.
+    """
     if vacancy.duration(view) > NOTICE_GRACE:
         return ()
     return tuple(peer.name for peer in view.peers or () if peer.outdated)
@@ -89,29 +105,30 @@ def unaware_members(view: View) -> tuple[str, ...]:
 
 
 def election_for(view: ReadView, request: FailoverRequest | None = None) -> Election:
-    """The election on that request, or the automatic one."""
+    """Returns the election on that request, or the automatic election if there is no request."""
     return _automatic_election(view)._replace(request=request)
 
 
 @derived
 def _automatic_election(view: ReadView) -> Election:
-    stored, former = view.cluster.failover_request, view.recall(Vacancy).former_leader
-    switchover = stored is not None and stored.switchover and failover_requests.seconds_until_due(view) == 0
-    fresh = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
+    request = view.cluster.failover_request
+    former_leader = view.recall(Vacancy).former_leader
+    switchover_is_due = request is not None and request.switchover and failover_requests.seconds_until_due(view) == 0
+    leader_just_left = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
     return Election(
         view.cluster,
         leader=own_data.status(view) if view.leads else None,
-        planned=switchover and fresh and remote_primary.standby_cluster(view) is None,
+        planned=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
         failsafe_void=failsafe.topology_void(view),
-        former_leader=former if former != view.me and view.cluster.leader is None else None,
-        seen_leader=former,
+        former_leader=former_leader if former_leader != view.me and view.cluster.leader is None else None,
+        seen_leader=former_leader,
         kept_voters=emptied_dcs.voters(view),
     )
 
 
 @derived
 def standing(view: ReadView) -> Standing:
-    """This member's place in the automatic election."""
+    """Returns this member's standing in the automatic election: its blocker, votes, rivals and source of WAL."""
     own = own_status(view)
     if vacancy.duration(view) > RIVAL_GRACE:
         # Patroni does not rank by logical slots or hazards, and may wait for this member: they hold it back only briefly.
@@ -125,7 +142,7 @@ def standing(view: ReadView) -> Standing:
 
 
 def own_status(view: View) -> PeerStatus:
-    """This member as a candidate. A promise binds it too if it has only heard of it from another member."""
+    """Returns this member's status as a candidate. A failsafe promise binds it even if another member made it."""
     return replace(
         own_data.status(view),
         withdrawn=why_withdrawn(view) or "",
@@ -137,7 +154,7 @@ def own_status(view: View) -> PeerStatus:
 
 
 def why_withdrawn(view: View) -> str | None:
-    """Why this member keeps itself out of the election, which only it can know. It publishes that."""
+    """Returns why this member keeps itself out of the election, or None. Only it can know that, so it publishes it."""
     if failure := serving.reported_failure(view):
         return f"does not serve: {failure}"
     if crash_recovery.lets_others_lead(view):
@@ -146,59 +163,67 @@ def why_withdrawn(view: View) -> str | None:
 
 
 def own_blocker(view: ReadView) -> Blocker | None:
-    """Why this member may not take over in an automatic failover."""
-    found = standing(view).blocker
-    if found is None and (wait := race_backoff_left(view)) > 0:
+    """Returns why this member may not take over in an automatic failover, or None if it may."""
+    blocker = standing(view).blocker
+    if blocker is None and (wait := race_backoff_left(view)) > 0:
         return Blocker(Reason.WITHDRAWN, f"still gets WAL, and waits {show_duration(wait)} more for primary_race_backoff")
-    return found
+    return blocker
 
 
 def own_blocker_on_request(view: ReadView) -> Blocker | None:
-    """Why this member may not take over on the open request.
+    """Returns why this member may not take over on the open request, or None if it may.
 
     The leader may have died before it handed over. So a switchover needs the same votes as an automatic failover, and does
     not pass over a member with more WAL.
     """
     request = view.cluster.failover_request or FailoverRequest()
-    found = election.blocker(election_for(view, request), own_status(view), Assume.ANSWERS)
-    if found is not None or not request.switchover:
-        return found
+    blocker = election.blocker(election_for(view, request), own_status(view), Assume.ANSWERS)
+    if blocker is not None or not request.switchover:
+        return blocker
     if not standing(view).elected:
         return Blocker(Reason.NOT_SYNCHRONOUS, "lacks the votes that confirm that it has every commit")
     if view.cluster.synchronous or request.restored_to or remote_primary.standby_cluster(view) is not None:
-        return None  # what others have beyond was never acknowledged, is given up, or is on the remote primary
-    further = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
-    ahead = ", ".join(peer.name for peer in further if election.worth_waiting_for(election_for(view), peer))
+        # Further WAL on other members was never acknowledged, is given up on purpose, or is also on the remote primary.
+        return None
+    with_more_wal = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
+    ahead = ", ".join(peer.name for peer in with_more_wal if election.worth_waiting_for(election_for(view), peer))
     return Blocker(Reason.LAG, f"is behind {ahead}, and no WAL may be lost") if ahead else None
 
 
 def own_blocker_for_any_data(view: ReadView) -> Blocker | None:
-    """Why this member may not become the leader even if its data is accepted as it is, running or not."""
+    """Returns why this member may not become the leader even if its data is accepted as it is, running or not."""
     return election.blocker(election_for(view, FailoverRequest(candidate=view.me)), own_status(view), Assume.ANY_DATA)
 
 
 def race_backoff_left(view: ReadView) -> float:
-    """Seconds that an old primary that still sends WAL has left to get its lease back (`primary_race_backoff`).
+    """Returns the seconds left for a former primary that still sends WAL to regain its lease (`primary_race_backoff`).
 
     Only arriving WAL counts, as the connection to a lost host stays open. So a dead primary costs only two probes. A request
     never waits.
     """
-    since, grew = view.recall(Vacancy).since, view.recall(Progress).wal_grew_at
-    patience = view.settings.primary_race_backoff
+    leaderless_since = view.recall(Vacancy).since
+    wal_grew_at = view.recall(Progress).wal_grew_at
+    backoff = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
     requested = failover_requests.due(view)
-    if patience <= 0 or since is None or not streams or requested or remote_primary.standby_cluster(view) is not None:
+    if (
+        backoff <= 0
+        or leaderless_since is None
+        or not streams
+        or requested
+        or remote_primary.standby_cluster(view) is not None
+    ):
         return 0.0
-    waited = view.now - since
-    arrives = grew is not None and grew > since and view.now - grew < BACKOFF_WITHOUT_WAL
-    return max(0.0, patience - waited) if arrives or waited < BACKOFF_FIRST_PROBE else 0.0
+    waited = view.now - leaderless_since
+    wal_arrives = wal_grew_at is not None and wal_grew_at > leaderless_since and view.now - wal_grew_at < BACKOFF_WITHOUT_WAL
+    return max(0.0, backoff - waited) if wal_arrives or waited < BACKOFF_FIRST_PROBE else 0.0
 
 
 # --- the others -------------------------------------------------------------------------------------------------------
 
 
 def rivals(view: ReadView) -> tuple[str, ...]:
-    """Members that go before this one, while they have time left."""
+    """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     if own_data.lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)

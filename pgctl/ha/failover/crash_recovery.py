@@ -34,7 +34,7 @@ from pgctl.primitives.units import Instant
 MAX_STARTS = 3
 MAX_CRASHES = 3
 CRASH_WINDOW = 300.0
-"""A server must not crash MAX_CRASHES times within this many seconds."""
+"""A leader gives way if its server crashes MAX_CRASHES times within this many seconds."""
 SHORT_START_TIMEOUT = 10.0
 """A server has at most this many seconds to come up where a failover loses nothing."""
 FAILOVER_DURATION = 0.7
@@ -69,7 +69,7 @@ class Downtime(NamedTuple):
 def observe(view: View) -> Downtime:
     """Returns the memory of the server's downtime and crashes for this cycle.
 
-    A server that a job has stopped did not crash. No downtime is counted in a pause, or before the member is the leader.
+    A server that a job has stopped did not crash. No downtime is counted in a pause, or while the member is not the leader.
     """
     last = view.recall(Downtime)
     phase = view.server.phase

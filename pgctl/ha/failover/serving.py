@@ -1,4 +1,4 @@
-"""Whether the server here serves, that is, whether a new client could connect and commit; and what helps if not. Pure.
+"""This module judges whether a new client could connect to the server and commit, and what helps if not. It does no I/O.
 
 Invariant: a server that makes progress has not failed, however slow it is. A disk fails only while no WAL at all is flushed,
 a postmaster only while it starts no process, and queries only while the server shows no other sign of work (`Phase.HUNG`).
@@ -21,13 +21,16 @@ from pgctl.primitives.units import Instant
 
 FAILOVER_RULE = "lead.25"
 """The rule by which a leader whose server does not serve releases the leader lock."""
-MAX_FAILOVERS, RECENT_WINDOW = 2, 3600.0
-"""So many failovers by that rule within so many seconds. Within them a restart is tried first only once, too."""
+MAX_FAILOVERS = 2
+RECENT_WINDOW = 3600.0
+"""Within this many seconds that rule makes at most MAX_FAILOVERS failovers, and a restart is tried first only once."""
 WRITE_STALLED_AFTER = 2.0
 """Seconds after which a write that has not ended is the likely reason for whatever else hangs."""
 
 
 class Serving(NamedTuple):
+    """The agent remembers these signs of whether its server makes progress."""
+
     lsn: Lsn | None = None
     moved_at: Instant = Instant(0)
     """When the WAL was first seen at that position."""
@@ -40,51 +43,66 @@ class Serving(NamedTuple):
 
 
 def observe(view: View) -> Serving:
-    last, server = view.recall(Serving), view.server
+    """Returns the memory of the server's progress for this cycle."""
+    last = view.recall(Serving)
+    server = view.server
     if server.lsn not in (None, last.lsn):
         last = last._replace(lsn=server.lsn, moved_at=view.now)
-    waits = server.waits_for_disk and not server.problem  # without a session it is only the last known value
+    waits_for_disk = server.waits_for_disk and not server.problem  # without a session it is only the last known value
     job_runs_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
     is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_runs_server
     return last._replace(
-        waiting_since=view.began(last.waiting_since) if waits else None,
+        waiting_since=view.began(last.waiting_since) if waits_for_disk else None,
         silent_since=view.began(last.silent_since) if is_silent else None,
     )
 
 
 def failure(view: View) -> FailedProbe | None:
-    """Why the server does not serve at present, however short that has been so."""
-    probe, known = view.server.probe, view.recall(Serving)
+    """Returns why the server does not serve at present, even if that has only just begun. Returns None if it serves."""
     if not view.settings.primary_probe_timeout:
         return None
-    waiting = None if known.waiting_since is None else FailedProbe(Cause.DISK, known.waiting_since)
-    disk = min(filter(None, (probe.write, waiting)), key=lambda each: each.since, default=None)
-    if disk is not None and view.since(since := max(disk.since, known.moved_at)) >= WRITE_STALLED_AFTER:
-        return disk._replace(since=since)
+    if (disk_failure := _disk_failure(view)) is not None:
+        return disk_failure
+    probe = view.server.probe
     # No login is tried while a write hangs, so the last one says nothing of the present.
-    login = probe.login if probe.write is None or view.since(probe.write.since) < WRITE_STALLED_AFTER else None
-    if known.silent_since is None:
-        return login
-    if login is None:
-        return FailedProbe(Cause.QUERIES, known.silent_since)
-    return login._replace(since=min(login.since, known.silent_since))
+    write_hangs = probe.write is not None and view.since(probe.write.since) >= WRITE_STALLED_AFTER
+    login_failure = None if write_hangs else probe.login
+    silent_since = view.recall(Serving).silent_since
+    if silent_since is None:
+        return login_failure
+    if login_failure is None:
+        return FailedProbe(Cause.QUERIES, silent_since)
+    return login_failure._replace(since=min(login_failure.since, silent_since))
+
+
+def _disk_failure(view: View) -> FailedProbe | None:
+    """Returns a failure if a write of the probe or of the server hangs, and the WAL has not advanced meanwhile."""
+    remembered = view.recall(Serving)
+    server_write = None if remembered.waiting_since is None else FailedProbe(Cause.DISK, remembered.waiting_since)
+    oldest = min(filter(None, (view.server.probe.write, server_write)), key=lambda write: write.since, default=None)
+    if oldest is None:
+        return None
+    stalled_since = max(oldest.since, remembered.moved_at)
+    return oldest._replace(since=stalled_since) if view.since(stalled_since) >= WRITE_STALLED_AFTER else None
 
 
 def reported_failure(view: View) -> FailedProbe | None:
-    """The failure, once it has lasted long enough to keep clients away and to tell people."""
+    """Returns the failure once it has lasted long enough to keep clients away and to tell people."""
     found = failure(view)
     return found if found is not None and view.since(found.since) >= view.settings.probe_interval else None
 
 
 def problem(view: View) -> str | None:
-    """The same for the member key."""
+    """Returns the reported failure as a message for the member key."""
     return f"it does not serve: {found}" if (found := reported_failure(view)) else None
 
 
 def time_left(view: View) -> float:
-    """Seconds until this member acts on the failure. After a restart the server has the whole time again."""
-    found, restarted_recently = failure(view), view.recall(Serving).restarted_at
-    return view.settings.primary_probe_timeout - view.since(found and max(found.since, restarted_recently or found.since))
+    """Returns the seconds until this member acts on the failure. After a restart the server has the whole time again."""
+    found = failure(view)
+    restarted_at = view.recall(Serving).restarted_at
+    failing_since = None if found is None else max(found.since, restarted_at or found.since)
+    return view.settings.primary_probe_timeout - view.since(failing_since)
 
 
 def time_over(view: View) -> bool:
@@ -93,35 +111,39 @@ def time_over(view: View) -> bool:
 
 
 def overdue(view: ReadView) -> bool:
-    """Whether this member has to act. It does not in a pause."""
+    """Returns whether this member must act on the failure now. It never does in a pause, or without a leader."""
     return view.cluster.leader is not None and not view.settings.pause and time_over(view)
 
 
 def disk_stalled(view: View) -> bool:
-    """A server that is stopped now could not start again, and its start would hang where nothing can end it."""
+    """Returns whether the server does not serve because its disk hangs.
+
+    If it were stopped now it could not start again, and its start would hang where nothing can end it.
+    """
     found = failure(view)
     return found is not None and found.cause is Cause.DISK
 
 
 def restarted_recently(view: View) -> bool:
-    at = view.recall(Serving).restarted_at
-    return at is not None and view.since(at) < RECENT_WINDOW
+    """Returns whether this member has killed its server within RECENT_WINDOW, to start it again."""
+    restarted_at = view.recall(Serving).restarted_at
+    return restarted_at is not None and view.since(restarted_at) < RECENT_WINDOW
 
 
 def why_no_restart(view: View) -> str | None:
-    """Why a restart cannot help. It would only end the sessions that still work."""
+    """Returns why a restart cannot help, or None if it may. A useless restart would end the sessions that still work."""
     found = failure(view)
     if found is None or found.cause in (Cause.POSTMASTER, Cause.QUERIES):
         return None
     if found.cause is Cause.DISK:
         return "the server would hang on the same disk"
-    if alike := [peer.name for peer in view.peers or () if peer.probe_failure == found.cause]:
-        return f"new sessions also fail on {', '.join(alike)}"
+    if also_failing := [peer.name for peer in view.peers or () if peer.probe_failure == found.cause]:
+        return f"new sessions also fail on {', '.join(also_failing)}"
     return "it was tried a short while ago" if restarted_recently(view) else None
 
 
 def recent_failovers(view: ReadView) -> int:
-    """How often a leader has lately given way because its server did not serve, by the event history."""
+    """Returns how often the event history shows that a leader has lately given way because its server did not serve."""
     times = (
         json_values.timestamp(event.at)[0] for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE
     )

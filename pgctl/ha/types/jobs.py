@@ -91,7 +91,10 @@ class Job:
 
 
 class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event=EventKind.BOOTSTRAP, state=State.INITIALIZING):
-    """Creates a new cluster with initdb or the configured method, adds the roles, and runs the operator's script."""
+    """Creates a new cluster, and leaves its server running as a primary.
+
+    It runs initdb or the configured method, creates the roles, and runs the operator's script.
+    """
 
     conf: ServerConfig = ServerConfig(standby=False)
 
