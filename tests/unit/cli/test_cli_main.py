@@ -120,16 +120,33 @@ def test_naming_the_commands_imports_none(words: list[str], variables: dict[str,
     assert not {"pgctl.model", "pgctl.dcs", "yaml"} & set(done.stderr.split())
 
 
-def test_help_shows_the_core_where_the_features_are_missing(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "pgctl", tmp_path / "pgctl")
+def run_without_features(directory: Path, *arguments: str) -> str:
+    """Runs Python on a copy of pgctl that lacks the features' packages, and returns its output."""
+    shutil.copytree(ROOT / "pgctl", directory / "pgctl")
     for package in features.PACKAGES:
-        shutil.rmtree(tmp_path.joinpath(*package.split(".")))
+        shutil.rmtree(directory.joinpath(*package.split(".")))
     libraries = Path(click.__file__).parents[1]  # without `site`, so that no editable installation supplies the features
-    command = [sys.executable, "-S", "-m", "pgctl.cli.main", "--help"]
+    command = [sys.executable, "-S", *arguments]
     environment = os.environ | {"PYTHONPATH": str(libraries)}
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=environment)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=directory, env=environment)
     assert (done.returncode, done.stderr) == (0, "")
-    assert {name for name in command_table.all_commands() if f"\n  {name} " in done.stdout} == set(command_table.CORE)
+    return done.stdout
+
+
+def test_help_shows_the_core_where_the_features_are_missing(tmp_path: Path) -> None:
+    shown = run_without_features(tmp_path, "-m", "pgctl.cli.main", "--help")
+    assert {name for name in command_table.all_commands() if f"\n  {name} " in shown} == set(command_table.CORE)
+
+
+def test_list_works_where_the_features_are_missing(prod: FakeCluster, tmp_path: Path) -> None:
+    shown = run_without_features(tmp_path / "core", "-m", "pgctl.cli.main", "-c", str(prod.config), "list")
+    assert all(f"| {name} " in shown for name in "abc")
+
+
+def test_the_agent_is_imported_without_the_features_that_are_not_registered(tmp_path: Path) -> None:
+    """An agent must not decide without the rules of a registered feature, so removing one includes its row."""
+    code = "from pgctl import features; features._PARTS.clear(); import pgctl.agent.program, pgctl.agent.wiring; print('ok')"
+    assert run_without_features(tmp_path, "-c", code) == "ok\n"
 
 
 def test_closed_pipe_is_quiet(prod: FakeCluster) -> None:
