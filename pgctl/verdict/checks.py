@@ -97,7 +97,7 @@ def _store(reading: Reading) -> Iterator[Finding]:
 
 
 def _failsafe(reading: Reading) -> Iterator[Finding]:
-    if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe]):
+    if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe is True]):
         remedy = "do not restart any server, agent or host until the DCS is back"
         yield Finding(
             "the primary continues in failsafe mode, and needs every member", f"reported by {', '.join(names)}", remedy

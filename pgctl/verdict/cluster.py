@@ -166,7 +166,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
     if primary := next((answer.name for answer in reading.answers if _is_primary(cluster, answer)), None):
         answer = reading.by_name[primary]
-        if answer.failsafe and answer.knows_failsafe_handover:
+        if answer.failsafe is True and answer.knows_failsafe_handover:
             return (
                 f"restore the connection from {primary} to the DCS; until then it continues in failsafe mode. "
                 f"Or move the primary with `{reading.command('switchover')}`"

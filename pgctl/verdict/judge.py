@@ -192,7 +192,7 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
         return None
     settings = reading.picture.cluster.settings
     answers = [answer for answer in reading.answers if answer.answered]
-    if any(answer.failsafe for answer in answers):
+    if any(answer.failsafe is True for answer in answers):
         return "it has lately asked the standbys to continue in failsafe mode"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
@@ -285,7 +285,7 @@ def writes(reading: Reading) -> Writes:
     leader_name = reading.last_leader
     leader = reading.statuses.get(leader_name)
     # A standby reports failsafe mode only if the leader has just asked for its promise, so the leader still runs.
-    in_failsafe_mode = reading.cluster is None and any(answer.failsafe for answer in reading.answers)
+    in_failsafe_mode = reading.cluster is None and any(answer.failsafe is True for answer in reading.answers)
     if leader_name and leader is None and in_failsafe_mode:
         return Writes(True, f"{leader_name} continues in failsafe mode")
     if reading.cluster is not None and reading.cluster.leader is None:

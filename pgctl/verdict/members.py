@@ -114,7 +114,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         remedy = f"look for the cause in {agent_advice.log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
-        can_hand_over = leader.failsafe and leader.knows_failsafe_handover
+        can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover
         otherwise = f", or move the primary with `{reading.command('switchover')}`" if can_hand_over else ""
         yield Finding(
             f"the leader {leader.name} cannot reach the DCS",

@@ -128,7 +128,7 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
             yield "no leader runs, and this member may be needed to take over"
-    elif leader.failsafe and reading.cannot_read_dcs(leader):
+    elif leader.failsafe is True and reading.cannot_read_dcs(leader):
         yield f"{leader.name} continues in failsafe mode, and needs every member"
     elif not _may_stream(reading, cluster, name):
         return

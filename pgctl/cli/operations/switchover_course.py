@@ -50,7 +50,7 @@ def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> 
     if leader is None or not leader.primary or not leader.knows_failsafe_handover:
         return None
     fails_to_read = leader.report.cluster_unlocked and leader.dcs_unseen_for > cluster.settings.loop_wait
-    return leader.name if leader.failsafe or fails_to_read else None
+    return leader.name if leader.failsafe is True or fails_to_read else None
 
 
 def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:

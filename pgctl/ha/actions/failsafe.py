@@ -84,7 +84,7 @@ def report_refusals(view: View) -> Plan:
 
 def report_promise(view: ReadView) -> Plan:
     """Stays a standby, and reports which promise keeps this member from taking over."""
-    bound_peers = [peer.name for peer in view.peers or () if peer.failsafe]
+    bound_peers = [peer.name for peer in view.peers or () if peer.failsafe is True]
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     time_left = failsafe.promise_left(view)
     reason = (

@@ -174,9 +174,11 @@ def topology_void(view: ReadView) -> bool:
         return False
     listed = view.cluster.failsafe_members.keys()
     free_standbys = {
-        peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and not peer.failsafe
+        peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and peer.failsafe is not True
     }
-    return listed <= free_standbys.keys() or any(peer.unbound for name, peer in free_standbys.items() if name in listed)
+    return listed <= free_standbys.keys() or any(
+        peer.unbound is True for name, peer in free_standbys.items() if name in listed
+    )
 
 
 def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
@@ -187,7 +189,7 @@ def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
 
 def promised(view: View) -> bool:
     """Returns whether this member, or another that answers, has promised a leader in failsafe mode not to take over."""
-    others_are_bound = any(peer.reachable and peer.failsafe for peer in view.peers or ())
+    others_are_bound = any(peer.reachable and peer.failsafe is True for peer in view.peers or ())
     return promise_left(view) > 0 or (others_are_bound and not just_released(view))
 
 
@@ -229,4 +231,4 @@ def release_expected(view: View) -> bool:
 def former_leader_gave_up(view: View) -> bool:
     """Returns whether the former leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
-    return former is not None and former.has_probed and not former.primary and not former.failsafe
+    return former is not None and former.has_probed and not former.primary and former.failsafe is not True

@@ -170,7 +170,7 @@ def _failsafe_leader(view: ReadView) -> PeerStatus | None:
     """Returns the answer of the leader that continues by this member's promise, and without the leader lock."""
     leader = failsafe.promised_leader(view)
     is_bound = view.cluster.leader is None and failsafe.promise_left(view) > 0 and not view.settings.pause
-    return leader if is_bound and leader is not None and leader.failsafe else None
+    return leader if is_bound and leader is not None and leader.failsafe is True else None
 
 
 def _due_request(view: ReadView) -> FailoverRequest | None:

@@ -232,7 +232,7 @@ def led_by(cluster: Cluster, name: str) -> Cluster:
 
 def with_failsafe_leader(cluster: Cluster, statuses: Iterable[PeerStatus]) -> Cluster:
     """Returns the cluster with the leader whose lock has expired, if one answers that it continues in failsafe mode."""
-    leader = next((status for status in statuses if status.primary and status.failsafe), None)
+    leader = next((status for status in statuses if status.primary and status.failsafe is True), None)
     return led_by(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
 
 
@@ -280,15 +280,15 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
         yield Blocker(Reason.WITHDRAWN, member.withdrawn)
     elif member.tags.nofailover:
         yield Blocker(Reason.NOFAILOVER, cluster.why_tagged(member.name, "nofailover"))
-    if member.watchdog_failed:
+    if member.watchdog_failed is True:
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
-    if member.replay_hangs and not _accepts_losses(election):
+    if member.replay_hangs is True and not _accepts_losses(election):
         yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
     if member.dcs_unseen_for > cluster.settings.ttl:
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
     if (leader := _leader_in_failsafe_mode(election)) is not None:
         yield from _of_failsafe_handover(election, leader, member)
-    elif member.failsafe and not election.promises_over:
+    elif member.failsafe is True and not election.promises_over:
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
     if member.primary:
         yield Blocker(Reason.IS_PRIMARY, "is not a standby")
@@ -301,7 +301,7 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
 def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
     """Returns the leader if it is asked to hand over while it lacks the DCS (`ha.failover.failsafe_handover`)."""
     leader = election.leader
-    return leader if election.request is not None and leader is not None and leader.failsafe else None
+    return leader if election.request is not None and leader is not None and leader.failsafe is True else None
 
 
 def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:

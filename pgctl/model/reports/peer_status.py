@@ -24,7 +24,10 @@ class AccessProblem(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """One member's answer; positions in bytes."""
+    """One member's answer; positions in bytes.
+
+    A flag is None if the member has not reported it. Each reader decides what that means for its purpose.
+    """
 
     name: str
     reachable: bool
@@ -37,17 +40,17 @@ class PeerStatus:
     """The position that the leader race compares; None if it has not reported one."""
     received: Lsn | None = None
     replayed: Lsn | None = None
-    replay_hangs: bool = False
+    replay_hangs: bool | None = None
     """Its replay stands still for no known reason, so a promotion would not end. Patroni does not say."""
     replay_held: bool = False
     """Its replay is paused or delayed on purpose, which only a promotion would end."""
-    checkpointer_busy: bool = False
+    checkpointer_busy: bool | None = None
     """Its restartpoint would keep commits from waiting for a standby after a promotion. Patroni does not say."""
     timeline: int | None = None
     wal_end: WalEnd | None = None
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""
     tags: Tags = Tags()
-    watchdog_failed: bool = False
+    watchdog_failed: bool | None = None
     withdrawn: str = ""
     """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
     unready_slots: tuple[str, ...] = ()
@@ -72,11 +75,11 @@ class PeerStatus:
     """See `ServerState.next_record_end`."""
     last_promotion: History = History()
     """The last line of `/history` that it has kept beside its data."""
-    unbound: bool = False
+    unbound: bool | None = None
     """It knows for certain that no promise to a leader in failsafe mode binds it."""
     may_lead_in: float = 0.0
     """Seconds until the promises have ended that it may have made before its host booted."""
-    failsafe: bool = False
+    failsafe: bool | None = None
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     knows_failsafe_handover: bool = False
     """Its agent can take part in a switchover from a leader in failsafe mode. Patroni and earlier releases cannot."""

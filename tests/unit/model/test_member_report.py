@@ -15,6 +15,8 @@ RELEASED = [
     for line in path.read_text().splitlines()
 ]
 """Each has a body that the release wrote, and the fields of `PeerStatus` that it read from it, but for defaults."""
+FALSE_BY_DEFAULT = ("replay_hangs", "checkpointer_busy", "watchdog_failed", "unbound", "failsafe")
+"""Those releases did not tell false from unknown in these fields."""
 STANDBY = {"state": "running", "role": "replica", "xlog": {"received_location": 5, "replayed_location": 5}}
 
 
@@ -25,8 +27,16 @@ def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
     for field in dataclasses.fields(answer):
         if field.name in released["read"]:
             assert repr(getattr(answer, field.name)) == released["read"][field.name]
+        elif field.name in FALSE_BY_DEFAULT:
+            assert not getattr(answer, field.name)
         elif field.name != "report":
             assert getattr(answer, field.name) == field.default
+
+
+@pytest.mark.parametrize("flag", ["replay_hangs", "checkpointer_busy", "unbound"])
+def test_a_flag_that_patroni_does_not_report_stays_unknown_in_its_status(flag):
+    assert getattr(schema.read_status("a", json.dumps(STANDBY)), flag) is None
+    assert getattr(schema.read_status("a", json.dumps(STANDBY | {"pgctl": {}})), flag) is False
 
 
 @pytest.mark.parametrize(

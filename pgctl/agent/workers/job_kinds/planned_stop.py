@@ -90,7 +90,7 @@ def _await_restartpoint(steps: Steps, candidate: str) -> PeerStatus:
     """Waits until the candidate could turn on synchronous commits, and returns its last answer."""
     deadline = steps.after(_RESTARTPOINT_WITHIN)
     status = steps.ask_member(candidate)
-    while status.checkpointer_busy and steps.clock.now() < deadline and not steps.cancelled():
+    while status.checkpointer_busy is True and steps.clock.now() < deadline and not steps.cancelled():
         steps.tell_step(f"waiting for a restartpoint on {candidate}; clients continue")
         steps.clock.sleep(_ASK_AGAIN)
         status = steps.ask_member(candidate)
