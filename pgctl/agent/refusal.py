@@ -57,7 +57,7 @@ def task(services: SharedServices) -> Task:
     """Returns the task that records the end of a refusal."""
 
     def is_on_record(view: View) -> bool:
-        return view.cluster is not None and events.refusal(view.cluster.event_history, view.me) is not None
+        return view.cluster is not None and events.agent_start_failure(view.cluster.event_history, view.me) is not None
 
     def end_refusal() -> None:
         if (cluster := services.published_state.last_cluster) is not None:
@@ -69,7 +69,7 @@ def task(services: SharedServices) -> Task:
 def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
     """Writes only news, and keeps one refusal of each member, because systemd starts a failing agent every second."""
     event_history = cluster.event_history
-    last = events.refusal(event_history, member)
+    last = events.agent_start_failure(event_history, member)
     if not event_history.known or failure == (last.failed if last else ""):
         return
     kept = (

@@ -343,7 +343,7 @@ class Agent:
     def _refuse_duplicate_name(self, cluster: Cluster) -> None:
         """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would take it for another member's."""
         name = self._configuration.agent.name
-        if other := sync.namesake(name, [each.name for each in cluster.members]):
+        if other := sync.name_collision(name, [each.name for each in cluster.members]):
             raise ConfigError(
                 f'PostgreSQL cannot tell the member "{name}" from "{other}"',
                 detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",

@@ -23,7 +23,7 @@ def find(own: Wal, end: Lsn, later: Sequence[TimelineHistory], archived: WalFile
     """Returns the way from `end` on the standby's `own` history to the highest of the `later` timelines that it reaches."""
     timeline = own.line.timeline
     descendants = [line for line in later if timelines.fork_point(line, timeline) and timelines.agree(line, own.line)]
-    followed = [timelines.in_order(line) for line in descendants if timelines.can_follow(line, timeline, end)]
+    followed = [timelines.with_ordered_switches(line) for line in descendants if timelines.can_follow(line, timeline, end)]
     ways = [_along(Wal(line, own.size), end, archived) for line in (own.line, *followed)]
     best = max(ways, key=lambda way: (way.files[-1:], way.wal.line.timeline))
     forks = (

@@ -130,7 +130,7 @@ def check(
     `archived` is a segment that the server had archived before the files were listed; without it, missing segments at the
     very end cannot be told from those yet to come.
     """
-    line = timelines.in_order(line)
+    line = timelines.with_ordered_switches(line)
     wal = Wal(line, size)
     own = sorted((each for each in backups if timelines.can_follow(line, each.timeline, each.end_lsn)), key=_age)
     if not own:

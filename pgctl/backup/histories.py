@@ -85,7 +85,9 @@ class Histories:
     def loses_wal(self, rival: TimelineHistory, line: TimelineHistory) -> bool:
         """Returns whether the last timeline of `rival` has archived segments that are no part of `line`."""
         last = self._last.get(rival.timeline)
-        return last is not None and not Wal(timelines.in_order(line), self._archive.segment_size).numbers([last])
+        return last is not None and not Wal(timelines.with_ordered_switches(line), self._archive.segment_size).numbers(
+            [last]
+        )
 
     def needs_first_segment(self, line: TimelineHistory) -> bool:
         """Returns whether its last timeline has no WAL yet, so that recovery would take abandoned WAL in its place."""

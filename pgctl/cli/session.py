@@ -108,7 +108,7 @@ class Session:
         with ExitStack() as stack:
             session = cls(host, port, adapted(login))
             stack.push(session)
-            if rest := own_sessions.rest(session._connection.server_version // 10000):
+            if rest := own_sessions.statements_after_login(session._connection.server_version // 10000):
                 session.run(rest, _CONNECT_TIMEOUT)
             stack.pop_all()
         return session

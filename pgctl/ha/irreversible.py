@@ -36,7 +36,7 @@ from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.model.server.permissions import Permission, Removal
 from pgctl.model.server.server_config import SlotPlan
 from pgctl.model.server.server_state import KeptData, ReplacedData, WalEnd
-from pgctl.model.stored.sync import cut, parse_sync_names
+from pgctl.model.stored.sync import parse_sync_names, truncated_name
 from pgctl.model.wal import timelines
 from pgctl.primitives.units import Instant
 
@@ -125,7 +125,9 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
 
 def may_name(sync_names: str | None, member: str) -> bool:
     """Returns whether this value of synchronous_standby_names has that member, or is unknown."""
-    return sync_names is None or cut(member).lower() in {name.lower() for name in parse_sync_names(sync_names).names}
+    return sync_names is None or truncated_name(member).lower() in {
+        name.lower() for name in parse_sync_names(sync_names).names
+    }
 
 
 def _listed_in_sync(view: ReadView) -> bool:

@@ -322,7 +322,7 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = (
                 "let it catch up, or if it is permanently lost, run `pgctl unpair`. The WAL goes before the disk is full"
             )
-        elif cluster.upgrade.keeps(name):
+        elif cluster.upgrade.keeps_slot(name):
             owner = f"the rollback to PostgreSQL {cluster.upgrade.former}"
             remedy = (
                 f"look for the cause in the server log of {cluster.upgrade.keeper}, "

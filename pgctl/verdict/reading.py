@@ -213,7 +213,7 @@ class Reading:
     def refusal(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
         answers = name in self.by_name and self.by_name[name].answered
-        event = events.refusal(self.known.event_history, name) if self.known and not answers else None
+        event = events.agent_start_failure(self.known.event_history, name) if self.known and not answers else None
         if event is None:
             return None
         at = (json_values.timestamp(event.at)[0] or self.now).timestamp()

@@ -40,13 +40,13 @@ def probes(reading: Reading) -> Iterator[Finding]:
 def wraparound(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         found = answer.report.wraparound or Wraparound()
-        if answer.primary and found.age >= serving.OLD:
+        if answer.primary and found.age >= serving.WARNING_AGE:
             yield Finding(
                 f"{answer.name} {'refuses writes to prevent' if found.stopped else 'approaches'} {found.ids} wraparound",
                 f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used, and {found.cause}",
                 _wraparound_fix(reading, answer.name, found),
                 answer.name,
-                Severity.ERROR if found.age >= serving.CRITICAL else None,
+                Severity.ERROR if found.age >= serving.CRITICAL_AGE else None,
             )
 
 

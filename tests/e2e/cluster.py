@@ -377,7 +377,7 @@ class Cluster:
         if self._killed & wanted:
             return False
         state = self.read()
-        if state is None or not membership.complete(state, wanted):
+        if state is None or not membership.all_stream(state, wanted):
             return False
         # A stream begins at the start of a segment, so a standby that has WAL of its own beyond the leader's streams, too.
         ahead = {each.name for each in state.members if (each.replay_lsn or 0) > (each.receive_lsn or 0)}

@@ -163,7 +163,7 @@ def disturb(cluster: Cluster, application: Application, drawn: Round) -> None:
 def settled(cluster: Cluster) -> bool:
     """Whether the upgrade is over, and all members stream but one that keeps the former version."""
     now = cluster.read()
-    if now is None or now.upgrade.open or not membership.complete(now, set(cluster.names) - {now.upgrade.keeper}):
+    if now is None or now.upgrade.open or not membership.all_stream(now, set(cluster.names) - {now.upgrade.keeper}):
         return False
     if now.upgrade.keeper:  # any other leader is about to give the rollback up
         return now.leader_name == now.upgrade.new_primary

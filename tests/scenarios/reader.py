@@ -687,7 +687,7 @@ def upgrade(draft: Draft, words: Words) -> None:
     if keeper := words.value("keeper"):
         how = Step.FOLLOWING if words.flag("follows") else Step.GIVEN_UP if words.flag("ended") else ""
         plan = plan._replace(former=15, rollback_member=keeper, rollback_step=how)
-        plan = plan.turned(step) if words.flag("returns") else plan
+        plan = plan.reversed(step) if words.flag("returns") else plan
     plan = plan.fallen_back(kind, "it was lost") if (kind := words.value("fallback")) else plan
     draft.cluster = draft.cluster._replace(
         upgrade=plan._replace(claimed=claimed),

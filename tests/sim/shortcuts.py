@@ -44,7 +44,7 @@ def _replace(value, /, **changes):
 _FASTER = {
     id(dataclasses.replace): _replace,
     id(member.slot_name): lru_cache(100)(member.slot_name),
-    id(sync.cut): lru_cache(100)(sync.cut),
+    id(sync.truncated_name): lru_cache(100)(sync.truncated_name),
 }
 _taken = lru_cache(2000)(lambda text, take=settings_table._take: take(json.loads(text)))
 _CACHED = (

@@ -69,7 +69,7 @@ def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bo
         return None  # the other members cannot see the present stage yet
     if busy or own.state in restarts.IN_TRANSITION or not _is_next(view, seen):
         return Stage.WAITING
-    if restarts.awaited(view.cluster, seen.restarted):
+    if restarts.unfinished_restarts(view.cluster, seen.restarted):
         return None
     if own.state != State.RUNNING:
         return Dropped(f"{view.me} {state_phrase(own.state)}")

@@ -33,7 +33,7 @@ Read = Callable[[Ordinal, PgBackRest, Archive], Inventory]
 
 
 def _wal(instance: Instance, line: TimelineHistory) -> Wal:
-    return Wal(timelines.in_order(line), segments.size(instance) or continuity.SEGMENT_SIZE)
+    return Wal(timelines.with_ordered_switches(line), segments.size(instance) or continuity.SEGMENT_SIZE)
 
 
 def local_files(instance: Instance, line: TimelineHistory) -> set[str]:

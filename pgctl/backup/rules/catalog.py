@@ -56,7 +56,7 @@ def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
 def on_line(backup: Backup, line: TimelineHistory) -> bool:
     """`/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor."""
     first = min((switch.timeline for switch in line.switches), default=line.timeline)
-    follows = timelines.can_follow(timelines.in_order(line), backup.timeline, backup.end_lsn)
+    follows = timelines.can_follow(timelines.with_ordered_switches(line), backup.timeline, backup.end_lsn)
     return not line.timeline or backup.timeline < first or follows
 
 

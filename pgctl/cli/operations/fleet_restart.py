@@ -118,7 +118,7 @@ class FleetRestart:
         if not self._due:
             return
         for cluster in self._due:
-            turns = restarts.order(cluster, self._pending(cluster))
+            turns = restarts.restart_order(cluster, self._pending(cluster))
             names = ", ".join(f"{each.name} (the leader)" if each == cluster.leader_member else each.name for each in turns)
             self._context.print_message(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
         cost = "for a switchover" if self._options.switchover else "while its leader restarts"

@@ -78,7 +78,7 @@ class Turn(NamedTuple):
     why_stop: str | None = None
     """Why no further server is restarted."""
     tried: frozenset[tuple[str, str]] = frozenset()
-    """The server was restarted while these `restarts.changes` were pending."""
+    """The server was restarted while these `restarts.testable_changes` were pending."""
     was_leader: bool = False
     """The server was restarted while it was the leader's."""
 
@@ -109,7 +109,7 @@ class Turn(NamedTuple):
         member = before.member(result.member) if before else None
         if before is None or member is None or result.outcome is not RequestOutcome.DONE:
             return cls(result)
-        return cls(result, tried=restarts.changes(member), was_leader=member.name == before.leader_name)
+        return cls(result, tried=restarts.testable_changes(member), was_leader=member.name == before.leader_name)
 
 
 def left_down(result: MemberResult) -> bool:
@@ -133,7 +133,7 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
     """Waits for the restarts and the switchover of others. Returns why no server is to restart if one stays down."""
     cluster = current(seen)
-    awaited = restarts.awaited(cluster, seen.restarted)
+    awaited = restarts.unfinished_restarts(cluster, seen.restarted)
     if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
         awaited += [each.name for each in cluster.members if each.state in restarts.IN_TRANSITION]
     for name in awaited:
@@ -199,13 +199,13 @@ class RestartServer(Step[Turn]):
         """Keeps the primary from being the first to try a change that a standby could have tried."""
         cluster = current(seen)
         standbys = [each for each in cluster.members if each.name != member.name]
-        changes = restarts.changes(member)
+        changes = restarts.testable_changes(member)
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
         if member.name != cluster.leader_name or not changes or is_exempt:
             return None
         for standby in standbys:
             tried = {change for each in self.earlier if each.result.member == standby.name for change in each.tried}
-            lacks_changes = restarts.shares(restarts.changes(standby) - tried, changes)
+            lacks_changes = restarts.overlap(restarts.testable_changes(standby) - tried, changes)
             if restarts.serves(seen.answer(standby.name)) and not lacks_changes:
                 return None
         return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
@@ -257,7 +257,7 @@ class RestartServer(Step[Turn]):
         """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
         name = self.member.name
         member = current(seen).member(name) if restarts.serves(seen.answer(name)) else None
-        left = turn.tried & restarts.changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
+        left = turn.tried & restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
         if not left:
             return turn
         text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in left))}"

@@ -26,7 +26,7 @@ _STILL_PENDING = (
 
 
 def select_members(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> tuple[Member, ...]:
-    """Returns the members in the order of their restarts. A standby may have two: see `restarts.order`.
+    """Returns the members in the order of their restarts. A standby may have two: see `restarts.restart_order`.
 
     Raises UsageError for --scheduled in maintenance mode or with --switchover. Raises RequestRefused if a parameter requires
     the leader to restart without a switchover.
@@ -37,7 +37,9 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         raise UsageError("a restart cannot be scheduled in maintenance mode", hint="Use `pgctl resume` first.")
     # at a later time the agent itself checks whether a restart is pending
     all_of_them = not options.pending or options.scheduled_at is not None
-    ordered = restarts.order(cluster, [member for member in members if all_of_them or restarts.is_due(cluster, member)])
+    ordered = restarts.restart_order(
+        cluster, [member for member in members if all_of_them or restarts.is_due(cluster, member)]
+    )
     if options.scheduled_at is not None:
         ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
@@ -107,7 +109,7 @@ class RollingRestart:
         """The standbys that `_second_turns` may yet add."""
         ends_with_leader = bool(self.members) and self.members[-1].name == self.before.leader_name
         standbys = self.members[:-1] if ends_with_leader and not self.options.scheduled_at else ()
-        return [each.name for each in standbys if restarts.UNNAMED_CHANGE in restarts.changes(each)]
+        return [each.name for each in standbys if restarts.UNNAMED_CHANGE in restarts.testable_changes(each)]
 
     def _turns_left(self, turns: Sequence[Turn]) -> list[Member]:
         left = list(self.members)
@@ -169,7 +171,7 @@ def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     """Returns the members that must have a change before those on which it is pending."""
     standbys = [each for each in cluster.members if each.name != leader.name]
     if restarts.awaits_shared_change(cluster, leader):
-        return [] if any(map(restarts.changes, standbys)) else standbys
+        return [] if any(map(restarts.testable_changes, standbys)) else standbys
     return [leader] if any(restarts.blocked_limits(each) and restarts.is_due(cluster, each) for each in standbys) else []
 
 

@@ -148,7 +148,7 @@ def preparation_outdated(view: ReadView) -> bool:
 
 @fact("commits or a switchover wait for the replay here", "neither commits nor a switchover wait for the replay here")
 def replay_awaited(view: ReadView) -> bool:
-    has_much_to_replay = bool(replay.steps(view.server.lsn, view.server.replay_lsn))
+    has_much_to_replay = bool(replay.backlog_steps(view.server.lsn, view.server.replay_lsn))
     return server_facts.commits_need_replay(view) or (asked_to_lead(view) and has_much_to_replay)
 
 
@@ -250,7 +250,7 @@ def members_unaware(view: View) -> bool:
 )
 def promotion_overdue(view: ReadView) -> bool:
     promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
-    nothing_to_replay = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
+    nothing_to_replay = {peer.name for peer in view.peers or () if not replay.backlog_steps(peer.lsn, peer.replayed)}
     return promoting and crash_recovery.promotion_overdue(view) and bool(nothing_to_replay.intersection(_candidates(view)))
 
 

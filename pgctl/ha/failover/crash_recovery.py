@@ -126,13 +126,13 @@ def has_much_to_recover(view: View) -> bool:
 
 def replays_sooner(view: View, standby: PeerStatus) -> bool:
     """Returns whether the standby has less WAL to replay than the crash recovery here, and not much."""
-    backlog = replay.left(standby.lsn, standby.replayed)
+    backlog = replay.backlog(standby.lsn, standby.replayed)
     return backlog < min(replay.STEP, max(_wal_to_recover(view), _SLIGHT_BACKLOG))
 
 
 def _wal_to_recover(view: View) -> int:
     server = view.server
-    return replay.left(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
+    return replay.backlog(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
 
 
 def promotion_overdue(view: View) -> bool:

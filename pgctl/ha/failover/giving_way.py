@@ -88,7 +88,7 @@ def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
 
     def could_confirm(peer: PeerStatus) -> bool:
         streams_from_winner = not peer.tags.nostream and peer.tags.replicatefrom in (None, view.me, winner.name)
-        is_close = peer.timeline == winner.timeline and not replay.steps(winner.lsn, peer.replayed or peer.lsn)
+        is_close = peer.timeline == winner.timeline and not replay.backlog_steps(winner.lsn, peer.replayed or peer.lsn)
         return (
             peer.reachable
             and streams_from_winner

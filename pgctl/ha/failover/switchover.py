@@ -51,7 +51,7 @@ def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
 
 def _replay_backlog(peer: PeerStatus) -> int:
     """Returns how much WAL the peer has left to replay, in coarse steps, so that small differences do not count."""
-    return replay.steps(peer.lsn, peer.replayed)
+    return replay.backlog_steps(peer.lsn, peer.replayed)
 
 
 def accepts_losses(view: ReadView) -> bool:

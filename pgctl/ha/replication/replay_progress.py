@@ -37,7 +37,7 @@ def observe(view: View) -> Standstill:
     standstill = view.recall(Standstill)
     if server.phase is Phase.HUNG or (server.phase is Phase.STANDBY and server.problem):
         return standstill  # the server was not queried
-    backlog = replay.left(server.lsn, server.replay_lsn)
+    backlog = replay.backlog(server.lsn, server.replay_lsn)
     has_known_reason = server.replay_paused or server.delayed_by or server.replay_blockers or server.restored_to
     if server.phase is not Phase.STANDBY or not backlog or has_known_reason:
         return Standstill()

@@ -80,7 +80,7 @@ def wraparound_problem(view: View) -> str | None:
     Neither this text nor that of `disk_problem` has a figure, because each change is a write of the member key.
     """
     wraparound = view.server.wraparound
-    if wraparound is None or wraparound.age < serving.CRITICAL or view.server.phase is not Phase.PRIMARY:
+    if wraparound is None or wraparound.age < serving.CRITICAL_AGE or view.server.phase is not Phase.PRIMARY:
         return None
     consequence = "it refuses writes to prevent" if wraparound.stopped else "it will refuse writes soon, to prevent"
     return f"{consequence} {wraparound.ids} wraparound: {wraparound.cause}; `pgctl doctor` shows the fix"

@@ -84,7 +84,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
 
 def _replay_backlog_problem(view: View) -> str | None:
     """Returns the problem of a standby that has so much WAL to replay that it could not accept writes soon."""
-    backlog = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
+    backlog = replay.backlog(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
     if backlog < replay.FAR_BEHIND or view.host.tags.nofailover:
         return None
     forecast = replay.forecast(backlog)

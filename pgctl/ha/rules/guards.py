@@ -27,7 +27,7 @@ def accepts_writes(view: View) -> bool:
     """A primary accepts writes, unless an upgrade has closed it to clients. Only the DCS can show that."""
     if view.cluster is None:
         return server.primary(view)
-    closed_for_upgrade = view.cluster.upgrade.closes(
+    closed_for_upgrade = view.cluster.upgrade.is_closed_to_clients(
         view.me, view.server.system_identifier, view.server.upgraded_from, view.cluster.leader_name
     )
     return server.primary(view) and not closed_for_upgrade

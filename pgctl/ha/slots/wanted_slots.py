@@ -232,7 +232,7 @@ def ignored(view: ReadView, slot: Slot) -> bool:
 
     An entry of `ignore_slots` matches if all its attributes equal the slot's.
     """
-    if view.cluster.upgrade.keeps(slot.name):
+    if view.cluster.upgrade.keeps_slot(slot.name):
         return True
     attributes = {"name": slot.name, "type": slot.type, "database": slot.database, "plugin": slot.plugin}
     return any(
@@ -252,7 +252,7 @@ def unmanaged(view: View) -> tuple[str, ...] | None:
     managed = {*owners(known), *known.cluster.status.retain_slots, *permanent(view)}
 
     def is_for_client(slot: Slot) -> bool:
-        if slot.temporary or slot.wal_status == "lost" or known.cluster.upgrade.keeps(slot.name):
+        if slot.temporary or slot.wal_status == "lost" or known.cluster.upgrade.keeps_slot(slot.name):
             return False
         if slot.type == LOGICAL:
             return view.server.phase is Phase.PRIMARY or slot.synced

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pgctl.ha.sync.planner import Names
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase, WalSender
-from pgctl.model.stored.sync import cut, parse_sync_names
+from pgctl.model.stored.sync import parse_sync_names, truncated_name
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -126,7 +126,7 @@ def member_spelling(view: View, name: str) -> str:
     whole_matches = [member for member in members if member.lower() == name.lower()]
     if whole_matches:
         return whole_matches[0]
-    return next((member for member in members if cut(member).lower() == name.lower()), name)
+    return next((member for member in members if truncated_name(member).lower() == name.lower()), name)
 
 
 def member_spellings(view: View, names: frozenset[str] | tuple[str, ...]) -> Names:

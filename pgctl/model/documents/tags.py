@@ -7,13 +7,13 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_bool, parse_int
 
 _FLAGS = ("clonefrom", "nofailover", "noloadbalance", "nosync", "nostream", "preferred_leader")
-_TWINS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
+_PRIORITY_TAGS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
 
 
 def read(written: Mapping[str, object]) -> Tags:
     """The tags in effect. `published` omits a flag that is off, unless the matching priority is given."""
-    nofailover, failover_priority = _pair(written, "nofailover")
-    nosync, sync_priority = _pair(written, "nosync")
+    nofailover, failover_priority = _flag_and_priority(written, "nofailover")
+    nosync, sync_priority = _flag_and_priority(written, "nosync")
     return Tags(
         nofailover=nofailover,
         failover_priority=failover_priority,
@@ -24,7 +24,7 @@ def read(written: Mapping[str, object]) -> Tags:
         nostream=_flag(written.get("nostream")),
         preferred_leader=_flag(written.get("preferred_leader")),
         replicatefrom=json_values.name(written.get("replicatefrom")),
-        published={key: value for key, value in written.items() if _published(key, value, written)},
+        published={key: value for key, value in written.items() if _is_published(key, value, written)},
     )
 
 
@@ -32,7 +32,7 @@ def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
     """A sentence for each flag that is given together with its priority, or that another tag makes ineffective."""
     twins = tuple(
         f"{flag} and {twin} are both given: {flag} wins"
-        for flag, twin in _TWINS.items()
+        for flag, twin in _PRIORITY_TAGS.items()
         if written.get(flag) is not None and written.get(twin) is not None
     )
     found = read(written)
@@ -46,7 +46,7 @@ def unreadable(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
         value = written.get(tag)
         if value not in (None, "") and parse_bool(value) is None:
             yield tag, f'must be true or false, and "{value}" counts as {str(_flag(value)).lower()}'
-    for tag in _TWINS.values():
+    for tag in _PRIORITY_TAGS.values():
         value = written.get(tag)
         try:
             parse_int(1 if value is None else value)
@@ -60,18 +60,18 @@ def _flag(value: object) -> bool:
     return bool(value) if parsed is None else parsed
 
 
-def _pair(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
+def _flag_and_priority(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
     """A flag and its priority. The flag wins if it is given; otherwise a priority of 0 or less sets it."""
     try:
-        number = parse_int(written.get(_TWINS[flag]))
+        number = parse_int(written.get(_PRIORITY_TAGS[flag]))
     except (ValueError, OverflowError):
         number = 1
     is_set = _flag(written[flag]) if written.get(flag) is not None else number <= 0
     return is_set, 0 if is_set else number if number > 0 else 1
 
 
-def _published(key: str, value: object, written: Mapping[str, object]) -> bool:
+def _is_published(key: str, value: object, written: Mapping[str, object]) -> bool:
     """Null tags are never published: Patroni fails on them."""
     if value is None:
         return False
-    return key not in _FLAGS or _flag(value) or written.get(_TWINS.get(key, "")) is not None
+    return key not in _FLAGS or _flag(value) or written.get(_PRIORITY_TAGS.get(key, "")) is not None

@@ -201,7 +201,7 @@ def added(event_history: EventHistory, event: Event) -> EventHistory:
     return event_history._replace(events=trimmed(sorted((*event_history.events, event), key=lambda each: each.at)))
 
 
-def refusal(event_history: EventHistory, member: str) -> Event | None:
+def agent_start_failure(event_history: EventHistory, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
     last = next(
         (event for event in reversed(event_history.events) if event.what == EventKind.AGENT and event.member == member), None
@@ -251,15 +251,15 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     at, what = json_values.text(document.get("at")), json_values.text(document.get("what"))
     if not at or not what:
         return None
-    words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
-    timeline, refused = json_values.timeline(document.get("timeline")), _refused(document.get("refused_s"))
-    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_lost(document))._replace(**words)
+    words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
+    timeline, refused = json_values.timeline(document.get("timeline")), _read_downtime(document.get("refused_s"))
+    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_read_lost_wal(document))._replace(**words)
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
-    return event._replace(waited=_refused(document.get("waited_s")), **flags)
+    return event._replace(waited=_read_downtime(document.get("waited_s")), **flags)
 
 
 _FLAGS = ("synchronous", "crashed", "noticed", "standby_cluster")
-_SAME = (
+_TEXT_FIELDS = (
     "member",
     "rule",
     "by",
@@ -273,13 +273,13 @@ _SAME = (
     "scheduled_at",
     "ended_by",
 )
-_WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True))
+_TEXT_KEYS = {"source": "from", "target": "to"} | dict(zip(_TEXT_FIELDS, _TEXT_FIELDS, strict=True))
 
 
 def to_mapping(event: Event) -> dict[str, object]:
     """The event as it is stored and shown. Unknown fields are omitted."""
     written: dict[str, object] = {"at": event.at, "what": str(event.what)}
-    written |= {key: getattr(event, name) for name, key in _WORDS.items() if getattr(event, name)}
+    written |= {key: getattr(event, name) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
     if event.timeline is not None:
         written["timeline"] = event.timeline
     for key, span in (("refused_s", event.refused), ("waited_s", event.waited)):
@@ -293,13 +293,13 @@ def to_mapping(event: Event) -> dict[str, object]:
     return written
 
 
-def _refused(value: object) -> WriteDowntime | None:
+def _read_downtime(value: object) -> WriteDowntime | None:
     spans = value if isinstance(value, list) and len(value) == 2 else [value, value]
     least, most = (json_values.seconds(each) for each in spans)
     return None if least is None else WriteDowntime(least, most)
 
 
-def _lost(document: Mapping[str, object]) -> LostWal | None:
+def _read_lost_wal(document: Mapping[str, object]) -> LostWal | None:
     size, commits = (json_values.integer(document.get(key)) for key in ("lost_bytes", "lost_transactions"))
     return None if size is None else LostWal(size, commits)
 

@@ -50,7 +50,7 @@ class _Case:
         return self.request.scheduled_at is not None or bool(self.request.schedule_error)
 
     @property
-    def plain_sync(self) -> bool:
+    def needs_listed_candidate(self) -> bool:
         """Synchronous mode without quorum: only listed members may be promoted by a switchover."""
         settings = self.cluster.settings
         wanted = settings.synchronous and settings.synchronous_mode is SyncMode.ON
@@ -84,8 +84,8 @@ def rejections(
     if request.scheduled_at is None and not failover:
         request = sites.with_candidate(cluster, request, statuses or {})
     case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
-    found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
-    return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
+    found = (*_against_any_request(case), *(() if case.scheduled else _against_immediate_request(case)))
+    return found if found or case.scheduled else tuple(_against_candidates(case, statuses, final=final))
 
 
 def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
@@ -108,7 +108,7 @@ def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, P
     return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
 
 
-def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
+def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
     assume = Assume.NOTHING
     if statuses is None:
         statuses, assume = {member.name: election.stored_status(member) for member in case.others}, Assume.RETURNS
@@ -136,30 +136,30 @@ def _as_the_leader_hears(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -
     return heard
 
 
-def _leader_is(case: _Case) -> str:
+def _leader_hint(case: _Case) -> str:
     name = case.cluster.leader_name
     return f"The leader is {name}." if name else "The cluster has no leader now."
 
 
-def _sync_are(case: _Case) -> str:
+def _sync_standbys_hint(case: _Case) -> str:
     names = ", ".join(case.cluster.sync.standbys)
     return f"Synchronous standbys are {names}." if names else "There is no synchronous standby now."
 
 
-def _known(case: _Case) -> str:
+def _other_members_hint(case: _Case) -> str:
     names = ", ".join(member.name for member in case.cluster.members if member.name != case.cluster.leader_name)
     return f"Other members are {names}." if names else "The cluster has no other member."
 
 
-def _at_any_time(case: _Case) -> Iterator[Rejection]:
+def _against_any_request(case: _Case) -> Iterator[Rejection]:
     request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
     zoneless = request.schedule_lacks_zone or (at is not None and at.tzinfo is None)
     if case.failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
-        yield Rejection(400, text, _known(case), "a failover needs a candidate")
+        yield Rejection(400, text, _other_members_hint(case), "a failover needs a candidate")
     if not case.failover and not request.leader:
         text = "Switchover could be performed only from a specific leader"
-        yield Rejection(400, text, _leader_is(case), "there is no leader to switch over from")
+        yield Rejection(400, text, _leader_hint(case), "there is no leader to switch over from")
     if case.failover and case.scheduled:
         yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
     if not case.failover and case.scheduled and paused:
@@ -174,17 +174,19 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
         text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
         yield Rejection(422, text)
     if paused and request.switchover and not request.candidate:
-        yield Rejection(400, "Switchover is possible only to a specific candidate in a paused state", _known(case))
+        yield Rejection(
+            400, "Switchover is possible only to a specific candidate in a paused state", _other_members_hint(case)
+        )
     if request.switchover and request.leader == request.candidate:
         own = f"{request.candidate} is the leader already"
-        yield Rejection(400, "Switchover target and source are the same", _known(case), own)
+        yield Rejection(400, "Switchover target and source are the same", _other_members_hint(case), own)
     if request.site is not None and request.switchover and not case.failover:
-        yield from _of_site(case, request.site)
+        yield from _against_site(case, request.site)
     if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
         yield Rejection(409, conflict, "Wait until it has ended; `pgctl list` shows it.")
 
 
-def _of_site(case: _Case, site: str) -> Iterator[Rejection]:
+def _against_site(case: _Case, site: str) -> Iterator[Rejection]:
     """Yields the reasons to refuse a switchover to a site, for which no candidate has been named."""
     cluster = case.cluster
     leader = cluster.leader_member
@@ -200,7 +202,7 @@ def _of_site(case: _Case, site: str) -> Iterator[Rejection]:
         yield Rejection(412, text, "Give it a site, or name a candidate.")
 
 
-def _stays_asynchronous(case: _Case) -> str | None:
+def _why_stays_asynchronous(case: _Case) -> str | None:
     """Why the candidate is not synchronous, and will not be made so."""
     member = sync_candidate.named(case.cluster, case.request)
     if member is None or case.cluster.sync.is_standby(member.name):
@@ -211,20 +213,22 @@ def _stays_asynchronous(case: _Case) -> str | None:
     return why and f"{member.name} cannot be made a synchronous standby: it {why}"
 
 
-def _at_once(case: _Case) -> Iterator[Rejection]:
+def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
     """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
-        yield Rejection(412, "leader name does not match", _leader_is(case), f"{request.leader} is not the leader")
-    if request.switchover and case.plain_sync and (own := _stays_asynchronous(case)):
-        yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
+        yield Rejection(412, "leader name does not match", _leader_hint(case), f"{request.leader} is not the leader")
+    if request.switchover and case.needs_listed_candidate and (own := _why_stays_asynchronous(case)):
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(case), own)
     if request.candidate and not cluster.member(request.candidate):
         known = request.candidate in membership.silent(cluster)
         own = f"{request.candidate} is unreachable" if known else f"{request.candidate} is not a member"
-        yield Rejection(412, "candidate does not exists", _known(case), own)
-    if case.plain_sync and not request.candidate and not listed:
-        yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case), "no standby is synchronous")
+        yield Rejection(412, "candidate does not exists", _other_members_hint(case), own)
+    if case.needs_listed_candidate and not request.candidate and not listed:
+        yield Rejection(
+            412, f"{impossible}: can not find sync_standby", _sync_standbys_hint(case), "no standby is synchronous"
+        )
     if not case.others:
         text = f"{impossible}: cluster does not have members except leader"
-        yield Rejection(412, text, _leader_is(case), "the cluster has no other member")
+        yield Rejection(412, text, _leader_hint(case), "the cluster has no other member")

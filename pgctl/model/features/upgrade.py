@@ -147,11 +147,11 @@ class UpgradePlan(NamedTuple):
         first = self.method == LIVE and self.revocable and self.new_primary == member and self.step != Step.ORDERED
         return first or (self.keeper != "" and self.keeper == member)
 
-    def knows(self, identifier: str | None, upgraded_from: str) -> bool:
+    def is_own_data(self, identifier: str | None, upgraded_from: str) -> bool:
         """Whether such data is the cluster's, before or after an upgrade; perhaps one that was given up since."""
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
 
-    def closes(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
+    def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
         """Whether that member's server, with such data, is closed to clients although it is out of recovery."""
         if self.keeper == member and identifier == self.old:
             return True
@@ -161,7 +161,7 @@ class UpgradePlan(NamedTuple):
             return not self.fault and self.old != "" and upgraded_from == self.old
         return identifier == self.new and leader == self.leader  # who is about to release the leader lock
 
-    def stops(self, member: str) -> bool:
+    def stops_for_pg_upgrade(self, member: str) -> bool:
         """Whether that member stops its server to upgrade it in place."""
         return self.open and self.method == IN_PLACE and self.leader == member and self.step != Step.ORDERED
 
@@ -169,11 +169,11 @@ class UpgradePlan(NamedTuple):
         """Whether such data was upgraded in place, and is about to become the cluster's."""
         return self.open and self.method == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
 
-    def keeps(self, slot: str) -> bool:
+    def keeps_slot(self, slot: str) -> bool:
         """Whether a server of another version gets its changes through this slot."""
         return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
 
-    def turned(self, step: Step) -> "UpgradePlan":
+    def reversed(self, step: Step) -> "UpgradePlan":
         """The plan for the opposite direction. Turning it twice restores the direction."""
         return self._replace(
             to=self.former, former=self.to, leader=self.new_primary, new_primary=self.leader, old=self.new, new=self.old,
@@ -182,7 +182,7 @@ class UpgradePlan(NamedTuple):
 
     def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
         """The plan by which the former leader's data is authoritative again: that of a rollback which has handed over."""
-        return self.turned(Step.UPGRADED)._replace(
+        return self.reversed(Step.UPGRADED)._replace(
             rollback_member=self.leader, rollback_step="", format=FORMAT, fallback=kind, fault=why
         )
 
@@ -197,4 +197,4 @@ class UpgradePlan(NamedTuple):
 
     def failed(self, why: str) -> "UpgradePlan":
         """The plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
-        return (self.turned(Step.DONE) if self.returns else self)._replace(fault=why[:_LONGEST_REASON])
+        return (self.reversed(Step.DONE) if self.returns else self)._replace(fault=why[:_LONGEST_REASON])

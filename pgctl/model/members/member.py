@@ -120,7 +120,7 @@ class Tags(NamedTuple):
     def excluded(self) -> "Tags":
         """The tags of a member that takes no part in the cluster for now, whatever is configured."""
         off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
-        kept = {key: value for key, value in self.published.items() if key not in _OF_A_PART}
+        kept = {key: value for key, value in self.published.items() if key not in _DROPPED_WHEN_EXCLUDED}
         return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
                     published={**kept, **off})  # fmt: skip
 
@@ -133,7 +133,7 @@ class Tags(NamedTuple):
         )
 
 
-_OF_A_PART = ("failover_priority", "sync_priority", "clonefrom", "preferred_leader", "replicatefrom")
+_DROPPED_WHEN_EXCLUDED = ("failover_priority", "sync_priority", "clonefrom", "preferred_leader", "replicatefrom")
 
 
 class PendingParameter(NamedTuple):

@@ -138,11 +138,11 @@ def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mappi
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
     """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
-    size, name = replay.left(best.lsn, best.replayed), best.name
+    size, name = replay.backlog(best.lsn, best.replayed), best.name
     if size < replay.STEP or (request.switchover and not best.replay_held):
         return measured(cluster.event_history, EventKind.SWITCHOVER)
     text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
-    return WritesWait(text, size / replay.SLOW)
+    return WritesWait(text, size / replay.SLOW_REPLAY)
 
 
 def of_restart(
@@ -238,7 +238,7 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
 def _replays_first(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
     if candidate is None or not request.switchover or candidate.replay_held:
         return ()
-    size = replay.left(candidate.lsn, candidate.replayed)
+    size = replay.backlog(candidate.lsn, candidate.replayed)
     return (
         (f"{candidate.name} will first replay {show_bytes(size)} of WAL, while writes continue.",)
         if size >= _NOTABLE_WAL

@@ -62,7 +62,7 @@ def remedy(cluster: Cluster, failure: FailedStart) -> str:
     stored = _stored_parameters(cluster)
     shared = [each for each in failure.parameters if each.name in stored or not each.new]
     own = [each.name for each in failure.parameters if each not in shared]
-    words = [word for each in shared for word in ("-p", f"{each.name}={_former(each)}")]
+    words = [word for each in shared for word in ("-p", f"{each.name}={_former_value(each)}")]
     ways = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
     ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
     return f"take it back {', and '.join(ways)}"
@@ -72,7 +72,7 @@ def _stored_parameters(cluster: Cluster) -> set[str]:
     return {name.lower() for name in json_values.fields(cluster.settings.postgresql.get("parameters"))}
 
 
-def _former(parameter: PendingParameter) -> str:
+def _former_value(parameter: PendingParameter) -> str:
     """Returns the value that takes a change back. A secret is not known here."""
     return "FORMER_VALUE" if quoting.has_placeholder(parameter.old) else parameter.old or "null"
 
@@ -175,7 +175,7 @@ def longest_start(cluster: Cluster) -> float:
     return 6 * cluster.settings.loop_wait
 
 
-def changes(member: Member) -> frozenset[tuple[str, str]]:
+def testable_changes(member: Member) -> frozenset[tuple[str, str]]:
     """Returns the name and new value of each pending change that a standby can try first. It cannot try a lowered limit."""
     if member.pending_restart and not member.pending_restart_reason:
         return frozenset({UNNAMED_CHANGE})
@@ -183,12 +183,12 @@ def changes(member: Member) -> frozenset[tuple[str, str]]:
 
 
 def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
-    """Returns whether one of the member's `changes` may come from the cluster's settings, and so concern all members."""
-    return shares(changes(member), [(name, "") for name in _stored_parameters(cluster)])
+    """Returns whether a testable change of the member may come from the cluster's settings, and so concern all."""
+    return overlap(testable_changes(member), [(name, "") for name in _stored_parameters(cluster)])
 
 
-def shares(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
-    """Returns whether two sets of `changes` may concern the same parameter. Members may give a value in different units."""
+def overlap(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
+    """Returns whether two sets of changes may concern the same parameter. Members may give a value in different units."""
     is_unnamed = UNNAMED_CHANGE in (*some, *others)
     return bool(some and others) and (is_unnamed or not {name for name, _ in some}.isdisjoint(name for name, _ in others))
 
@@ -196,7 +196,7 @@ def shares(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]
 # --- taking turns ---------------------------------------------------------------------------------------------------
 
 
-def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
+def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
     """The turns of the members: standbys by name, then the leader.
 
     A limit shrinks on the leader first, so the standbys follow it then. One that has other changes too also goes before it:
@@ -204,10 +204,12 @@ def order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
     """
     standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
     leader = [each for each in members if each.name == cluster.leader_name]
-    is_named_by_standbys = bool(leader) and UNNAMED_CHANGE in changes(leader[0]) and any(map(limits_to_lower, standbys))
+    is_named_by_standbys = (
+        bool(leader) and UNNAMED_CHANGE in testable_changes(leader[0]) and any(map(limits_to_lower, standbys))
+    )
     if not leader or not (limits_lowered_by_leader(leader[0]) or is_named_by_standbys):
         return (*standbys, *leader)
-    early = [each for each in standbys if changes(each)]
+    early = [each for each in standbys if testable_changes(each)]
     return (*early, *leader, *standbys)
 
 
@@ -217,7 +219,7 @@ def restarting(cluster: Cluster) -> frozenset[str]:
     return frozenset(each.name for each in cluster.members if each.state == State.RESTARTING or stage(each) in has_turn)
 
 
-def awaited(cluster: Cluster, restarted: Collection[str]) -> list[str]:
+def unfinished_restarts(cluster: Cluster, restarted: Collection[str]) -> list[str]:
     """Returns those of the members that were seen `restarting` whose restart has not ended. The next one waits for them."""
     busy = restarting(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
     return sorted(busy.intersection(restarted))
@@ -226,7 +228,7 @@ def awaited(cluster: Cluster, restarted: Collection[str]) -> list[str]:
 def left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
     """Returns a member that was seen `restarting`, and is now down or gone. Then no further server is restarted."""
     running = (each.name for each in cluster.members if each.state == State.RUNNING)
-    return min(set(restarted).difference(running, awaited(cluster, restarted)), default=None)
+    return min(set(restarted).difference(running, unfinished_restarts(cluster, restarted)), default=None)
 
 
 def stage(member: Member) -> Stage | None:
@@ -247,11 +249,11 @@ def taking_part(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
 
 
 def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
-    """Returns the `order` of the turns that are left of the earliest scheduled restart of several members."""
+    """Returns the `restart_order` of the turns that are left of the earliest scheduled restart of several members."""
     schedules = {each.name: each.scheduled_restart for each in cluster.members if each.scheduled_restart and stage(each)}
     if not schedules:
         return ()
-    turns = [each.name for each in order(cluster, taking_part(cluster, min(schedules.values(), key=due_at)))]
+    turns = [each.name for each in restart_order(cluster, taking_part(cluster, min(schedules.values(), key=due_at)))]
     for name, restart in schedules.items():
         if restart.second_turn and turns.count(name) > 1:
             turns.remove(name)

@@ -14,7 +14,7 @@ def lag(cluster: Cluster) -> int | None:
     """
     if not membership.is_leading(cluster.leader_member):
         return None
-    reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps(slot)), default=None)
+    reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps_slot(slot)), default=None)
     return None if reached is None else lsns.lag(cluster.status.optime, reached)
 
 

@@ -25,7 +25,7 @@ UNLOGGED = (
 """Further options for a superuser's session that only polls. The server still logs its errors and its login."""
 
 
-def rest(major: int) -> str:
+def statements_after_login(major: int) -> str:
     """The statements for a session that began with `options()`, on a server that has turned out to be of this version."""
     return "; ".join(f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _SINCE.get(name, 0) <= major)
 

@@ -55,12 +55,15 @@ class Holder(StrEnum):
 
 ID_LIMIT = 2**31 - 1
 """The age at which transaction IDs and multixact IDs wrap around."""
-OLD, CRITICAL = 1_000_000_000, 1_600_000_000
+WARNING_AGE, CRITICAL_AGE = 1_000_000_000, 1_600_000_000
 """Ages for a warning, and for a problem. The second is the default of vacuum_failsafe_age."""
 
 
 class Wraparound(NamedTuple):
-    """The age of the oldest unfrozen IDs. The fields are those of the member's status; from `OLD` on, all are filled in."""
+    """The age of the oldest unfrozen IDs.
+
+    The fields are those of the member's status. From `WARNING_AGE` on, all are filled in.
+    """
 
     xid_age: int = 0
     multixact_age: int = 0

@@ -33,7 +33,7 @@ def omits_stream(member: Member) -> bool:
     return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
 
 
-def complete(cluster: Cluster, names: Collection[str]) -> bool:
+def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
     """Whether a primary runs, and all other members of `names` stream on its timeline."""
     leader = cluster.leader_member
     if leader is None or not is_leading(leader) or leader.timeline is None:

@@ -40,14 +40,14 @@ def waits_for_standby(synchronous_commit: object) -> bool:
     return str(synchronous_commit).strip().lower() not in ("local", "off", "false", "no", "0")
 
 
-def cut(name: str) -> str:
+def truncated_name(name: str) -> str:
     """As much of a member's name as PostgreSQL keeps, and compares."""
     return name.encode(errors="replace")[:LONGEST_NAME].decode(errors="ignore")
 
 
-def namesake(name: str, others: Iterable[str]) -> str | None:
+def name_collision(name: str, others: Iterable[str]) -> str | None:
     """The first of the others that PostgreSQL cannot tell from this member; None if there is none."""
-    return next((other for other in others if other != name and cut(other) == cut(name)), None)
+    return next((other for other in others if other != name and truncated_name(other) == truncated_name(name)), None)
 
 
 @lru_cache(maxsize=256)  # each cycle and each verdict compares every member with every sender
@@ -113,7 +113,7 @@ def standbys_needed(text: str) -> int:
 
 def show_sync_names(value: SyncNames) -> str:
     """The text of the parameter: sorted, cut, quoted; empty removes it."""
-    listed = ",".join(quoted(cut(name)) for name in sorted(value.names))
+    listed = ",".join(quoted(truncated_name(name)) for name in sorted(value.names))
     if not value.names:
         return ""
     if value.quorum:

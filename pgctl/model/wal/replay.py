@@ -12,7 +12,7 @@ STEP = 64 * 1024**2
 """Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
 FAR_BEHIND = 2 * STEP
 """A standby with this many bytes of WAL to replay is reported."""
-FAST, SLOW = 100e6, 10e6
+FAST_REPLAY, SLOW_REPLAY = 100e6, 10e6
 """The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
 GAINS_WITHIN = 10.0
 """Seconds. A standby whose backlog has not become smaller for so long does not catch up."""
@@ -22,18 +22,18 @@ _PART_OF_A_RECORD = 64 * 1024
 """Bytes. Replay stands before a record of which only a part has arrived."""
 
 
-def left(reached: Lsn | None, replayed: Lsn | None) -> int:
+def backlog(reached: Lsn | None, replayed: Lsn | None) -> int:
     """Bytes that a standby with WAL up to `reached` has yet to replay; 0 where that is not known."""
     return 0 if reached is None or replayed is None else lag(reached, replayed)
 
 
-def steps(reached: Lsn | None, replayed: Lsn | None) -> int:
-    return left(reached, replayed) // STEP
+def backlog_steps(reached: Lsn | None, replayed: Lsn | None) -> int:
+    return backlog(reached, replayed) // STEP
 
 
 def forecast(size: int) -> str:
     """The time to replay `size` bytes, in words."""
-    return f"{show_duration(size / FAST)} to {show_duration(size / SLOW)}"
+    return f"{show_duration(size / FAST_REPLAY)} to {show_duration(size / SLOW_REPLAY)}"
 
 
 class Sample(NamedTuple):
@@ -66,12 +66,12 @@ class CatchUp(NamedTuple):
         return latest.replayed >= previous.received or (stands_still and latest.backlog < _PART_OF_A_RECORD)
 
     @property
-    def is_in_vain(self) -> bool:
+    def is_stalled(self) -> bool:
         return self.latest.at - self.best.at >= GAINS_WITHIN
 
     @property
     def seconds_left(self) -> float:
         """A promotion would replay for so long, at the speed that was last seen, or else at a low one."""
         replayed = lag(self.latest.replayed, self.best.replayed)
-        speed = replayed / (self.latest.at - self.best.at) if replayed else SLOW
+        speed = replayed / (self.latest.at - self.best.at) if replayed else SLOW_REPLAY
         return self.latest.backlog / speed

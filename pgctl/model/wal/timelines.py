@@ -63,7 +63,7 @@ def show(history: TimelineHistory) -> str:
     return "".join(f"{each.timeline}\t{lsns.show(each.lsn)}\t{each.reason}\n" for each in history.switches)
 
 
-def in_order(history: TimelineHistory) -> TimelineHistory:
+def with_ordered_switches(history: TimelineHistory) -> TimelineHistory:
     """The history with no switch point after a later timeline's.
 
     A recovery that stops before its target timeline began still lists that as the parent of its own.
@@ -94,7 +94,7 @@ def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
     return all(left.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
 
 
-class Stretch(NamedTuple):
+class WalRange(NamedTuple):
     """The WAL of one timeline from `begin` to `end`, or to wherever it ends."""
 
     timeline: int
@@ -102,13 +102,13 @@ class Stretch(NamedTuple):
     end: Lsn | None = None
 
 
-def unshared(own: TimelineHistory, other: TimelineHistory) -> tuple[Stretch, ...]:
+def diverged_ranges(own: TimelineHistory, other: TimelineHistory) -> tuple[WalRange, ...]:
     """Returns the stretches of the own history that the other one lacks, whichever timeline is the newer one."""
     ours = [*((switch.timeline, switch.lsn) for switch in own.switches), (own.timeline, None)]
     theirs = [*((switch.timeline, switch.lsn) for switch in other.switches), (other.timeline, None)]
     if ours[0][0] != theirs[0][0]:  # the own history file is missing
         fork = fork_point(other, own.timeline)
-        return () if fork is None else (Stretch(own.timeline, fork),)
+        return () if fork is None else (WalRange(own.timeline, fork),)
     parted_at: Lsn | None = None
     for (timeline, end), (their_timeline, their_end) in zip(ours, theirs, strict=False):
         if timeline != their_timeline:
@@ -120,7 +120,7 @@ def unshared(own: TimelineHistory, other: TimelineHistory) -> tuple[Stretch, ...
     stretches = []
     for timeline, end in ours:
         if parted_at is not None and (end is None or end > parted_at):
-            stretches.append(Stretch(timeline, parted_at, end))
+            stretches.append(WalRange(timeline, parted_at, end))
             parted_at = end
     return tuple(stretches)
 

@@ -57,7 +57,7 @@ class _Origin(NamedTuple):
     segment_size: int = 0
 
     def fork_with(self, source: TimelineHistory) -> Lsn | None:
-        stretches = timelines.unshared(timelines.parse(self.timeline, self.history), source)
+        stretches = timelines.diverged_ranges(timelines.parse(self.timeline, self.history), source)
         return stretches[0].begin if stretches else None
 
 

@@ -49,5 +49,5 @@ def own_wal(instance: Instance, source: Upstream, deadline: Instant) -> LostWal 
         return None
     history = timeline_histories.remote(instance, source, control.system_identifier, deadline)
     own = timeline_histories.local(instance, control.last_timeline) or TimelineHistory(control.last_timeline)
-    parts = [waldump.measure_own_branch(instance, part, deadline) for part in timelines.unshared(own, history)]
+    parts = [waldump.measure_own_branch(instance, part, deadline) for part in timelines.diverged_ranges(own, history)]
     return LostWal(sum(part.size for part in parts), sum(part.commits or 0 for part in parts)) if parts else None

@@ -240,7 +240,7 @@ def _open(
             if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in re.findall(r"(\S+)=", options)):
                 return _open(instance, role, keywords, purpose, deadline, timeout)
             raise
-        if "replication" not in keywords and (rest := own_sessions.rest(conn.server_version // 10000)):
+        if "replication" not in keywords and (rest := own_sessions.statements_after_login(conn.server_version // 10000)):
             conn.rows(rest, None, deadline)
         stack.pop_all()
     return conn

@@ -6,7 +6,7 @@ Source: PostgreSQL 15, 25.1.5 Preventing Transaction ID Wraparound Failures.
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pgctl.model.server.serving import ID_LIMIT, OLD, Holder, Wraparound
+from pgctl.model.server.serving import ID_LIMIT, WARNING_AGE, Holder, Wraparound
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -40,7 +40,7 @@ def read(conn: Connection, ages: Sequence[int], version: int, deadline: Instant)
     xid_age, multixact_age = ages
     reserve = 3_000_000 if version >= 140000 else 1_000_000
     found = Wraparound(xid_age, multixact_age, stopped=xid_age >= ID_LIMIT - reserve)
-    if found.age >= OLD:
+    if found.age >= WARNING_AGE:
         with suppress(ServerError):  # a younger holder would still let VACUUM halve the age
             return Wraparound(xid_age, multixact_age, found.stopped, *conn.row(_CAUSE, (found.age // 2,), deadline))
     return found

@@ -63,7 +63,7 @@ def status_file(instance: Instance, name: str, state: str) -> Path:
 
 def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     """Yields the names of the complete segments of the ancestor timelines in this history, newest first."""
-    if size and (switches := timelines.in_order(history).switches):
+    if size and (switches := timelines.with_ordered_switches(history).switches):
         for number in range(switches[-1].lsn // size - 1, 0, -1):
             timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
             yield segments.name_of(timeline, Lsn(number * size), size)

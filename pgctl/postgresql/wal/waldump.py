@@ -17,7 +17,7 @@ from pgctl.model.event_history.events import LostWal
 from pgctl.model.server.server_state import UNKNOWN_END, WalEnd
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
-from pgctl.model.wal.timelines import Stretch
+from pgctl.model.wal.timelines import WalRange
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments
@@ -63,7 +63,7 @@ def dump(
     )
 
 
-def measure_own_branch(instance: Instance, stretch: Stretch, deadline: Instant) -> LostWal:
+def measure_own_branch(instance: Instance, stretch: WalRange, deadline: Instant) -> LostWal:
     """Counts the bytes and commits in a stretch of WAL that only this server has. Raises ServerError.
 
     It is counted before anything repairs or replaces the data. A position is not enough: that of a crashed server is

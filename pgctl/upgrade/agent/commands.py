@@ -56,7 +56,7 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
         return Reply(409, "no upgrade is under way")
     if not view.leads:
         return Reply(409, "only the leader can cancel an upgrade")
-    if not plan.revocable or plan.stops(view.me) or (view.busy and not plan.fault):
+    if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or (view.busy and not plan.fault):
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
     plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
     return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
@@ -87,7 +87,7 @@ def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View)
     cluster = executor.read_cluster()
     _former_version(cluster, view)
     copies = parts.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
-    plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
+    plan = cluster.upgrade.reversed(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
     return _write(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
 
 

@@ -122,7 +122,7 @@ def blocker(view: ReadView) -> str | None:
 
 def slots(view: ReadView) -> tuple[Slot, ...]:
     """The slots by which the other version follows this leader."""
-    return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps(slot.name))
+    return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps_slot(slot.name))
 
 
 def too_far_behind(view: ReadView, follower: str) -> str | None:

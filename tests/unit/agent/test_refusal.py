@@ -33,11 +33,11 @@ def test_a_refusal_is_recorded_once_and_ends_when_the_agent_runs(tmp_path):
                 program.run(str(path), {})
             readings.append(store.read(budget=PATIENCE))
         assert readings[0].revision("events") == readings[1].revision("events")
-        assert "postgresql.listen" in events.refusal(readings[1].event_history, "b").failed
+        assert "postgresql.listen" in events.agent_start_failure(readings[1].event_history, "b").failed
 
         published = SimpleNamespace(last_cluster=readings[1])
         refusal.task(SimpleNamespace(name="b", store=store, clock=SystemClock(), published_state=published)).work()
-        assert events.refusal(store.read(budget=PATIENCE).event_history, "b") is None
+        assert events.agent_start_failure(store.read(budget=PATIENCE).event_history, "b") is None
 
 
 @pytest.mark.parametrize("agent_runs", [True, False])
@@ -55,4 +55,4 @@ def test_a_second_agent_records_no_refusal_of_the_member(tmp_path, agent_runs):
         store.write_member(Member("b", api_url=f"http://127.0.0.1:{api.getsockname()[1]}/patroni"), ttl=600, budget=PATIENCE)
         with pytest.raises(ConfigError):
             program.run(str(path), {})
-        assert (events.refusal(store.read(budget=PATIENCE).event_history, "b") is None) is agent_runs
+        assert (events.agent_start_failure(store.read(budget=PATIENCE).event_history, "b") is None) is agent_runs

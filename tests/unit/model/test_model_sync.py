@@ -6,8 +6,8 @@ from pgctl.model.stored.sync import (
     PLACEHOLDER,
     SyncNames,
     is_shown_as,
+    name_collision,
     name_error,
-    namesake,
     parse_sync_names,
     show_sync_names,
 )
@@ -66,5 +66,5 @@ def test_a_long_name_is_written_and_compared_as_postgresql_cuts_it():
     host = "db-1." + "x" * 60
     assert name_error(host) is None and "comma" in name_error("a,b")
     assert show_sync_names(SyncNames(frozenset({host}), 1)) == f'"{host[:63]}"'
-    assert namesake(host, ["a", host, f"{host}.example"]) == f"{host}.example"
-    assert namesake(host, ["a", host, "db-2." + "x" * 60]) is None
+    assert name_collision(host, ["a", host, f"{host}.example"]) == f"{host}.example"
+    assert name_collision(host, ["a", host, "db-2." + "x" * 60]) is None

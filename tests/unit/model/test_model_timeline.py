@@ -46,4 +46,4 @@ def line(timeline, *switches):
     ],
 )
 def test_the_wal_that_another_history_lacks_is_found_whichever_timeline_is_newer(own, other, stretches):
-    assert list(timelines.unshared(own, other)) == stretches
+    assert list(timelines.diverged_ranges(own, other)) == stretches

@@ -55,24 +55,30 @@ def test_the_new_data_count_from_one_write_on(step: Step, initialize: str, known
 def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
     slot = f"{SLOTS}1"
     assert (
-        KEPT.keeper == "a" and KEPT.is_upgrade_subscriber("a") and not KEPT.is_upgrade_subscriber("b") and KEPT.keeps(slot)
+        KEPT.keeper == "a"
+        and KEPT.is_upgrade_subscriber("a")
+        and not KEPT.is_upgrade_subscriber("b")
+        and KEPT.keeps_slot(slot)
     )
-    back = KEPT.turned(Step.FOLLOWING)
+    back = KEPT.reversed(Step.FOLLOWING)
     assert (back.to, back.new_primary, back.leader, back.old, back.new) == (15, "a", "b", NEW, OLD)
     assert (
         back.returns
         and back.is_upgrade_subscriber("a")
         and not back.is_upgrade_subscriber("b")
-        and back.keeps(slot)
+        and back.keeps_slot(slot)
         and not back.keeper
     )
     assert back.failed("it broke") == KEPT._replace(fault="it broke")
     led = back._replace(step=Step.DONE)
     assert (
-        not led.keeper and not led.is_upgrade_subscriber("a") and not led.is_upgrade_subscriber("b") and not led.keeps(slot)
+        not led.keeper
+        and not led.is_upgrade_subscriber("a")
+        and not led.is_upgrade_subscriber("b")
+        and not led.keeps_slot(slot)
     )
 
 
 def test_a_plan_of_an_earlier_pgctl_has_no_way_back() -> None:
     plan = read_upgrade('{"to":17,"way":"live","step":"done","leader":"a","old":"1","new":"2","first":"b"}')
-    assert plan is not None and not plan.keeper and not plan.is_upgrade_subscriber("a") and not plan.keeps(f"{SLOTS}1")
+    assert plan is not None and not plan.keeper and not plan.is_upgrade_subscriber("a") and not plan.keeps_slot(f"{SLOTS}1")

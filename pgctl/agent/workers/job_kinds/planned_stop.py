@@ -109,7 +109,7 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
             catch_up = catch_up.after(sample) if catch_up else CatchUp(sample, sample, sample)
             if catch_up.is_done:
                 return
-            if catch_up.is_in_vain:
+            if catch_up.is_stalled:
                 _accept_backlog(candidate, catch_up, longest_replay)
                 return
             if not announced or sample.backlog < announced / 2:  # the command prints each new text
@@ -123,7 +123,7 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
 
 def _only_promotion_helps(status: PeerStatus) -> bool:
     """A candidate ends the queries that hold up its replay at its promotion, and earlier only if it has much to replay."""
-    return status.replay_held or (bool(status.holdups) and not replay.steps(status.lsn, status.replayed))
+    return status.replay_held or (bool(status.holdups) and not replay.backlog_steps(status.lsn, status.replayed))
 
 
 def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) -> None:

@@ -140,7 +140,7 @@ def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
                 cluster = context.read_cluster(event_history=False)
                 for member in cluster.members:
                     context.print_progress(f"  {member.name}", f"{member.role}, {member.state}")
-                if membership.complete(cluster, [node.name for node in made.nodes]):
+                if membership.all_stream(cluster, [node.name for node in made.nodes]):
                     return
                 context.wait_for_change(cluster, 0.5)
             context.clock.sleep(context.time_left(deadline, 0.1))

@@ -67,7 +67,7 @@ def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the
     assert "no member keeps" in refusal(following._replace(rollback_step=Step.GIVEN_UP), {"way": "back"})
     assert "`pgctl upgrade --finish` ends that" in refusal(following, {"to": 18, "way": "live"})
     answer, stored = order("POST", following, {"way": "back"})
-    assert answer is not None and answer.status == 202 and stored == following.turned(Step.FOLLOWING)
+    assert answer is not None and answer.status == 202 and stored == following.reversed(Step.FOLLOWING)
     answer, stored = order("DELETE", following)
     assert answer is not None and answer.status == 202 and stored == following._replace(rollback_step=Step.GIVEN_UP)
     answer, stored = order("DELETE", following._replace(rollback_member="", rollback_step=Step.GIVEN_UP, fault="it broke"))
@@ -97,7 +97,7 @@ def test_an_upgrade_can_be_cancelled_until_the_switch(client: CommandClient) -> 
     assert "cancelled" in answer_to(client, LIVE_PLAN, cancel, view())[1].fault
     assert answer_to(client, in_place, cancel, view())[1].step == Step.GIVEN_UP
     kept = LIVE_PLAN._replace(step=Step.DONE, leader="b", new_primary="a", rollback_member="b", rollback_step=Step.FOLLOWING)
-    assert answer_to(client, kept.turned(Step.FOLLOWING), cancel, view())[1]._replace(fault="") == kept
+    assert answer_to(client, kept.reversed(Step.FOLLOWING), cancel, view())[1]._replace(fault="") == kept
     switching = replace(view(), job=JobState(HandOverUpgrade(), Instant(0), taken=Owns.SERVER))
     for plan, seen in (
         (LIVE_PLAN, switching),

@@ -135,7 +135,7 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
 
 @pytest.mark.parametrize(
     ("plan", "words"),
-    [(KEPT._replace(step=Step.FOLLOWING), ("--to", "17")), (KEPT.turned(Step.FOLLOWING), ("--back",))],
+    [(KEPT._replace(step=Step.FOLLOWING), ("--to", "17")), (KEPT.reversed(Step.FOLLOWING), ("--back",))],
 )
 def test_a_dry_run_does_not_follow_an_upgrade_that_is_under_way(
     prod: FakeCluster, plan: UpgradePlan, words: tuple[str, ...]
@@ -165,7 +165,7 @@ def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
 
 
 def test_the_last_lines_say_what_is_left_to_do() -> None:
-    kept, back = ("\n".join(major.conclusion(led_by("b", plan))) for plan in (KEPT, KEPT.turned(Step.DONE)))
+    kept, back = ("\n".join(major.conclusion(led_by("b", plan))) for plan in (KEPT, KEPT.reversed(Step.DONE)))
     assert all(words in kept for words in ("full backup", "--back", "--finish", "postgresql.bin_dir"))
     assert "--finish" in back and "--back" not in back and "bin_dir" not in back
 
