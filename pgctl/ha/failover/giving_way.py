@@ -54,7 +54,7 @@ def why_give_way(view: ReadView) -> str | None:
         return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:
         return "it did not come up in time"
-    if not own_data.peer_may_have_lost_wal(view):
+    if not own_data.peer_may_be_ahead(view):
         return None
     return f"it {own_data.assessment(view).evidence}" if own_data.lost_own_wal(view) else "it lacks WAL of the last primary"
 

@@ -6,6 +6,7 @@
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import UNKNOWN_END, ControlData, Phase
 from pgctl.model.wal import timelines
+from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting
 
 _WAS_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
@@ -20,10 +21,13 @@ def was_primary(control: ControlData | None) -> bool:
 def diverged(view: View) -> bool | None:
     """Returns whether the local data cannot follow the upstream, or None until both sides' positions are known.
 
-    A crashed primary without WAL from beyond the fork can follow. pg_rewind would first let it recover by itself, and so
-    write WAL before the fork that the leader lacks, where pg_rewind does not look. If the end of its WAL is unknown and its
-    timeline is another than the leader's, it counts as diverged, though without proof (`is_unproven`). A standby replays
-    all WAL that it has.
+    A crashed primary whose WAL ends before the fork can follow, and must not be rewound. pg_rewind would first run crash
+    recovery. That writes WAL which the leader lacks, and writes it before the fork, where pg_rewind does not look.
+
+    If the end of a crashed primary's WAL is unknown, and its timeline is not the leader's, it counts as diverged without
+    proof (`is_unproven`).
+
+    A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
     """
     history = view.upstream_history
     server = view.server
@@ -40,7 +44,7 @@ def diverged(view: View) -> bool | None:
         return None
     if control.state == "shut down":
         # The checkpoint record starts at checkpoint_lsn and ends beyond it.
-        after_checkpoint = type(control.checkpoint_lsn)(control.checkpoint_lsn + 1)
+        after_checkpoint = Lsn(control.checkpoint_lsn + 1)
         return not timelines.can_follow(history, control.checkpoint_timeline, after_checkpoint)
     wal_end = None if server.wal_end == UNKNOWN_END else server.wal_end
     wal_end_can_follow = wal_end is not None and timelines.can_follow(history, wal_end.timeline, wal_end.lsn)

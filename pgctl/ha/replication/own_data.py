@@ -21,11 +21,9 @@ from pgctl.model.wal.lsns import Lsn
 def assessment(view: View) -> Assessment:
     """Returns the state of the local data, with the evidence. While the DCS is unreachable, its last reading counts."""
     last_read_view = as_last_read(view)
-    return (
-        Assessment(DataState.UNKNOWN, "cannot be judged before the DCS was read")
-        if last_read_view is None
-        else _assess(last_read_view)
-    )
+    if last_read_view is None:
+        return Assessment(DataState.UNKNOWN, "cannot be judged before the DCS was read")
+    return _assess(last_read_view)
 
 
 def _assess(view: ReadView) -> Assessment:
@@ -88,7 +86,9 @@ def lost_own_wal(view: View) -> bool:
 
 
 def may_have_lost_wal(view: ReadView) -> bool:
-    """Returns whether this member was the last primary, and this agent has not yet seen its server as a primary or stream.
+    """Returns whether this member was the last primary, and this agent has not yet seen its server work.
+
+    It works when it runs as a primary, or streams from a leader.
 
     The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
     not show that for certain, as it is up to a loop_wait old. Only the other members know more.
@@ -112,7 +112,7 @@ def needs_new_timeline(view: ReadView) -> bool:
     return lost_own_wal(view) or (may_have_lost_wal(view) and crashed and some_did_not_answer)
 
 
-def peer_may_have_lost_wal(view: ReadView) -> bool:
+def peer_may_be_ahead(view: ReadView) -> bool:
     """Returns whether the stopped server lacks WAL of the last primary, and another member may have more of it.
 
     The last record may have been written only in part, so a member with no more WAL than this one is no better.
@@ -150,13 +150,10 @@ def _unrecorded_timeline(view: ReadView) -> int:
     end = wal_end(view)
     if end is not None and foreign_timeline.is_from_own_promotion(view, end.timeline):
         return end.timeline
-    # The data here may be from before the promotion.
+    # The local data may be from before the promotion. Then only a member's key shows that the timeline was opened.
     has_unrecorded_claim = claim.member == view.me and claim.timeline > view.cluster.history.timeline
-    return (
-        claim.timeline
-        if has_unrecorded_claim and any(each.timeline == claim.timeline for each in view.cluster.members)
-        else 0
-    )
+    was_opened = has_unrecorded_claim and any(each.timeline == claim.timeline for each in view.cluster.members)
+    return claim.timeline if was_opened else 0
 
 
 def _known_end_of_primary_wal(view: ReadView, own_end: WalEnd) -> WalEnd:
@@ -166,9 +163,8 @@ def _known_end_of_primary_wal(view: ReadView, own_end: WalEnd) -> WalEnd:
     unrecorded_timeline = _unrecorded_timeline(view)
     # Until the new timeline is recorded, the position in `/status` is the former leader's.
     lsn_in_dcs = Lsn(0) if unrecorded_timeline else view.cluster.status.optime
-    lsn = max(
-        [lsn_in_dcs, *(peer.position for peer in standbys if peer.timeline == (unrecorded_timeline or own_end.timeline))]
-    )
+    timeline = unrecorded_timeline or own_end.timeline
+    lsn = max([lsn_in_dcs, *(peer.position for peer in standbys if peer.timeline == timeline)])
     if own_end.lsn < lsn < (view.server.next_record_end or 0):
         lsn = own_end.lsn  # the position lies inside the next record, so no complete record is missing
     return WalEnd(max(own_end.timeline, view.cluster.history.timeline, unrecorded_timeline), lsn)

@@ -156,10 +156,10 @@ def newest_timeline_by_claim(view: ReadView) -> int | None:
     Unlike `known_timelines`, this works without `/history`.
     """
     cluster = view.cluster
-    claimed = view.cluster.timeline_claim.timeline
-    return (
-        max(claimed, _newest_timeline_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
-    )
+    claimed = cluster.timeline_claim.timeline
+    if not claimed or cluster.upgrade.step == Step.UPGRADED:
+        return None
+    return max(claimed, _newest_timeline_in_use(view, cluster))
 
 
 def _newest_timeline_in_use(view: View, cluster: Cluster) -> int:

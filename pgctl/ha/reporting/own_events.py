@@ -1,8 +1,8 @@
 """This module records what this member does as events, and keeps them in its key until the leader has stored them.
 
 A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
-recorded once. A server that has stopped without a job is recorded as noticed.
-A new agent continues with the events in its own key.
+recorded once. A server that has stopped without a job is recorded as noticed. A new agent continues with the events in its
+own key.
 """
 
 from collections.abc import Mapping
