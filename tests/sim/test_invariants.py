@@ -4,7 +4,6 @@ from collections import defaultdict
 from dataclasses import replace
 
 import pytest
-from tests.sim.checks.event_history import EPOCH
 
 from pgctl.model.event_history import events as journal
 from pgctl.model.event_history.events import EventHistory, WriteDowntime
@@ -15,6 +14,7 @@ from tests.sim import example_procedure_records
 from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
+from tests.sim.checks.journal import EPOCH
 from tests.sim.example_records import A_LEADS, FAILOVER, ended, in_mode, record, results
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (

@@ -8,11 +8,10 @@ import re
 from collections.abc import Iterator
 from typing import TypeVar
 
-from tests.sim.checks.event_history import SLOWEST_START
-
 from pgctl.model.server.server_state import Phase
 from tests.sim import modes
 from tests.sim.checks.invariant import HELD, Invariant, Seen
+from tests.sim.checks.journal import SLOWEST_START
 from tests.sim.record import ActBegan, HostTakenDown, Record, RequestSent, StartFailed
 from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import AdviceFollowed, ChangeTried, Effect, MemberSight, Ran, Sight, SwitchedOff
