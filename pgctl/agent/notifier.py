@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 
 from pgctl.agent.api import overview
 from pgctl.agent.api import status as api_status
-from pgctl.agent.api.members import NO_ANSWERS, Members
+from pgctl.agent.api.members import NO_ANSWERS, MemberPoller
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.view import View
@@ -34,7 +34,7 @@ class Notifier:
     def __init__(self, services: SharedServices) -> None:
         self.task = Task("alerts", self.poll, POLL_EVERY, condition=self._is_needed, delay=POLL_EVERY)
         self._services = services
-        self._members = Members(services.client, services.clock, schema.DETAILED_FOR_POLLS)
+        self._members = MemberPoller(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
         self._beat_at = 0.0
         self._beat_failure = ""
@@ -101,7 +101,7 @@ class Notifier:
             raise PgctlError("the setting `notify` is not set")
         answers = []
         if target.url or target.command:
-            reading = self._read_for_alert(Members(services.client, services.clock))
+            reading = self._read_for_alert(MemberPoller(services.client, services.clock))
             answers.append(self._deliver(target, alerts.trial(services.name, reading)))
         if target.heartbeat:
             answers.append(self._request("the heartbeat URL", target.heartbeat))
@@ -128,22 +128,22 @@ class Notifier:
             return None
         return self._services.client.status([member], budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
-    def _read_for_alert(self, members: Members) -> Reading:
+    def _read_for_alert(self, members: MemberPoller) -> Reading:
         """Also renews etcd's members and this server's positions, which would cost too much in every poll."""
         published = self._services.published_state
         published.renew_dcs_poll()
         began = self._services.clock.now()
         server = published.last_view.server
-        if api_status.answering(server) and not server.problem:
+        if api_status.answers_queries(server) and not server.problem:
             with suppress(ServerError):  # the cycles query the server too, and report the error
                 published.set_positions(self._services.server.positions(_ANSWER_WITHIN), self._services.clock.now())
-        return self._read(members, current=published.positions_at >= began)
+        return self._read(members, has_current_lsn=published.positions_at >= began)
 
-    def _read(self, members: Members, *, current: bool = False) -> Reading:
+    def _read(self, members: MemberPoller, *, has_current_lsn: bool = False) -> Reading:
         published, clock = self._services.published_state, self._services.clock
         cluster = published.last_cluster
-        heard = members.hear(cluster, self._services.name) if cluster is not None else NO_ANSWERS
-        return overview.reading(published.read(), heard, clock.now(), clock.wall(), current=current)
+        poll = members.poll(cluster, self._services.name) if cluster is not None else NO_ANSWERS
+        return overview.reading(published.read(), poll, clock.now(), clock.wall(), has_current_lsn=has_current_lsn)
 
     def _deliver(self, target: Notify, alert: Alert) -> str:
         """Returns a sentence with the receiver's answer. Raises PgctlError.

@@ -8,7 +8,7 @@ from tests.checks import source
 from tests.checks.source import SourceFile
 
 READ_FIRST = (
-    "agent/api/validation/*",
+    "agent/api/*",
     "agent/commands/execute.py",
     "agent/driver.py",
     "agent/collectors/server_log.py",
@@ -16,6 +16,7 @@ READ_FIRST = (
     "agent/leadership.py",
     "agent/loop.py",
     "agent/shared/tasks.py",
+    "cli/views/explain.py",
     "ha/*",
     "model/failover/election.py",
     "model/failover/failover_outcome.py",

@@ -134,7 +134,7 @@ class Connection:
         )
         requester = yield from self._handler.identify(requester)
         refusal = yield from self._handler.refusal(request, requester)
-        if refusal is None and request.changes:
+        if refusal is None and request.is_command:
             request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))
             self.changing = not request.is_anonymous  # else anybody could fill all places with such requests
         self._is_closing |= self._unread

@@ -21,7 +21,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Requester, member_addresses
 from pgctl.agent.api.dcs_reader import DcsReader
 from pgctl.agent.api.held_checks import HeldChecks
-from pgctl.agent.api.members import NO_ANSWERS, Members
+from pgctl.agent.api.members import NO_ANSWERS, MemberPoller
 from pgctl.agent.api.routes import HttpRequest
 from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.api.waits import Lanes, Steps, Turns
@@ -55,7 +55,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_HANDED_ON = Seconds(600.0)
+_FORWARD_TIMEOUT = Seconds(600.0)
 """Time for another member to carry out a command: a restart waits for the checkpoint."""
 _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
@@ -70,10 +70,11 @@ _POSITIONS_WITHIN = Seconds(0.5)
 """Less than another member waits for the answer: a slow server must not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
 """Seconds for which a check for the primary waits while this server becomes it: less than a load balancer's timeout."""
-_FOR_METRICS, _FOR_HANDOVER = 0.1, 0.02
+_POSITIONS_AGE_FOR_METRICS = 0.1
 """Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
 rates are computed from metrics, and a leader hands over only to a member with all of its WAL.
 """
+_POSITIONS_AGE_FOR_HANDOVER = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +111,7 @@ def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
     if request.is_health_check:
         return False
     asks_for_rights = request.endpoint in (schema.LOGIN, schema.PERMISSION)
-    return bool(requester.browser_reads) or asks_for_rights or (request.changes and not request.is_ping)
+    return bool(requester.browser_reads) or asks_for_rights or (request.is_command and not request.is_ping)
 
 
 class RequestHandler:
@@ -124,16 +125,16 @@ class RequestHandler:
         self.balancers = Balancers()
         self._services = services
         self._published_state = services.published_state
-        self._members = Members(services.client, services.clock)
+        self._members = MemberPoller(services.client, services.clock)
         self._held_checks = HeldChecks(services.published_state, services.clock)
         self._dcs = DcsReader(services)
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
         self._scraped: _Scrape | None = None
-        self._handing_on = Turns(_HANDED_ON_AT_ONCE)
+        self._forwarding = Turns(_HANDED_ON_AT_ONCE)
         self.lanes = Lanes({"handed on": _HANDED_ON_AT_ONCE})
 
-    def _in(self, lane: str, work: Callable[[], T], within: float = _LONGEST) -> Steps[T]:
+    def _run_in_lane(self, lane: str, work: Callable[[], T], within: float = _LONGEST) -> Steps[T]:
         """Raises Refused if the work is not done in time."""
         return self.lanes.run(lane, work, Instant(self.clock.now() + within))
 
@@ -141,7 +142,7 @@ class RequestHandler:
         """Returns the requester with the grant of its access file, if it has one. Raises Refused unless that is valid."""
         if requester.token is None or self.options.access.refusal_of_all(requester):
             return requester
-        reading = yield from self._in("dcs", partial(self._dcs.read_after, self.clock.now()))
+        reading = yield from self._run_in_lane("dcs", partial(self._dcs.read_after, self.clock.now()))
         grant = access_grants.find(reading.grants, requester.token)
         if (why := access_grants.refusal(grant, self.clock.wall())) is not None:
             raise Refused(401, f"{ApiAnswer.FILE_REFUSED}: {why}")
@@ -150,7 +151,7 @@ class RequestHandler:
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[Reply | None]:
         """Why `requester` may not make this request; None if it may. A health check needs no account."""
         if _may_resolve_names(request, requester):
-            return (yield from self._in("checks", partial(self._refusal, request, requester)))
+            return (yield from self._run_in_lane("checks", partial(self._refusal, request, requester)))
         return self._refusal(request, requester)
 
     def _refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
@@ -161,7 +162,7 @@ class RequestHandler:
             return self._refusal_to_operate(requester)
         if request.endpoint == schema.PERMISSION:
             return self._refusal_of_command(request.asked_about, requester)
-        if not request.changes:
+        if not request.is_command:
             return None if request.is_health_check else access.refusal_to_read(requester)
         refusal = self._refusal_of_command(request, requester)
         if refusal is not None:
@@ -169,17 +170,17 @@ class RequestHandler:
         return refusal
 
     def _refusal_of_command(self, request: HttpRequest, requester: Requester) -> Reply | None:
-        if not request.changes:
+        if not request.is_command:
             return Reply(404, "there is no such request")
         refusal = self.options.access.refusal(
             requester, self._member_addresses, failsafe=request.is_ping, level=request.level, endpoint=request.endpoint
         )
         needs_login = any(each.operation.needs_login for each in request.handlers)
-        if refusal is None and needs_login and not self._is_known(requester):
+        if refusal is None and needs_login and not self._is_trusted(requester):
             return Reply(403, "from another host, this request needs restapi.authentication")
         return refusal
 
-    def _is_known(self, requester: Requester) -> bool:
+    def _is_trusted(self, requester: Requester) -> bool:
         """Returns whether a client that has passed the access check has logged in, or is on this host."""
         return requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
 
@@ -190,57 +191,61 @@ class RequestHandler:
         """
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
-        held = bool(balancer_state) and request.is_health_check and "wait" in request.query
+        is_held = bool(balancer_state) and request.is_health_check and "wait" in request.query
         if balancer_state and request.role_check:
             self._services.role_checks.note_state(requester.address, request.role_check, self.clock.now(), balancer_state)
-        if held:
+        if is_held:
             yield from self._held_checks.hold(request, balancer_state)
         if (name := request.for_member) and name != self._me:
-            yield from self._handing_on.take(Instant(self.clock.now() + _PATIENCE), "too many requests are being handed on")
+            yield from self._forwarding.take(Instant(self.clock.now() + _PATIENCE), "too many requests are being handed on")
             try:
-                return (yield from self._in("handed on", partial(self._hand_on, request, requester, name), _HANDED_ON + 1))
+                return (
+                    yield from self._run_in_lane(
+                        "handed on", partial(self._forward, request, requester, name), _FORWARD_TIMEOUT + 1
+                    )
+                )
             finally:
-                self._handing_on.release()
+                self._forwarding.release()
         if request.trials_within:
             repeat_trials = partial(self._published_state.repeat_trials, request.is_routine)
             with suppress(Refused):  # the answer then has the last outcomes
-                yield from self._in("trials", repeat_trials, request.trials_within)
+                yield from self._run_in_lane("trials", repeat_trials, request.trials_within)
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
         if request.endpoint == schema.DCS and request.method in schema.READS:
             if requester.dcs_snapshot is not None and "etcd" in request.query:
                 with suppress(Refused):  # the answer then has the last poll, with its age
-                    yield from self._in("etcd", self._published_state.renew_dcs_poll, _ETCD_POLL_WITHIN)
-            return (yield from self._in("documents", partial(self._relay, requester.dcs_snapshot)))
-        if (good_for := self._positions_good_for(request)) is not None:
-            request = yield from self._with_positions(request, good_for)
+                    yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _ETCD_POLL_WITHIN)
+            return (yield from self._run_in_lane("documents", partial(self._relay, requester.dcs_snapshot)))
+        if (max_age := self._max_positions_age(request)) is not None:
+            request = yield from self._with_positions(request, max_age)
         if request.wants_catalogs:
             with suppress(Refused):  # the answer then has the last findings
-                yield from self._in("catalogs", self._published_state.renew_observations, _CATALOGS_WITHIN)
-        if request.asks_for_primary and not held:
+                yield from self._run_in_lane("catalogs", self._published_state.renew_observations, _CATALOGS_WITHIN)
+        if request.asks_for_primary and not is_held:
             yield from self._await_primary()
         if request.endpoint == schema.OVERVIEW:
             with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
-                yield from self._in("etcd", self._published_state.renew_dcs_poll, _CATALOGS_WITHIN)
+                yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _CATALOGS_WITHIN)
         if request.asks_members:
-            request = yield from self._in("members", partial(self._with_members, request, requester))
+            request = yield from self._run_in_lane("members", partial(self._with_members, request, requester))
         if request.is_health_check or request.endpoint == schema.STATUS:
             found = self._route(request)
         else:
-            lane = "promises" if request.is_ping else "checks" if request.changes else "documents"
-            found = yield from self._in(lane, partial(self._route, request))
+            lane = "promises" if request.is_ping else "checks" if request.is_command else "documents"
+            found = yield from self._run_in_lane(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
             if found.operation is operations.SWITCHOVER:
-                yield from self._in("members", partial(self._try_candidates, found.body))
+                yield from self._run_in_lane("members", partial(self._try_candidates, found.body))
             return (yield from self._enqueue(request, requester, found))
-        if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
+        if request.asks_for_primary and not is_held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         if request.role_check and not balancer_state:
             self._services.role_checks.note(
                 requester.address, request.role_check, self.clock.now(), passed=found.status == 200
             )
-        hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
-        return Reply(found.status) if hidden else found
+        hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
+        return Reply(found.status) if hides_body else found
 
     def _relay(self, snapshot: Snapshot | None) -> Reply:
         """Answers `/dcs` with the reading against which the client's access file was checked."""
@@ -255,12 +260,13 @@ class RequestHandler:
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
-        last, arrived = self._scraped, self.clock.now()
-        recent = last is not None and arrived - min(last.at, self._asked_at) < _FOR_METRICS
+        last = self._scraped
+        arrived = self.clock.now()
+        recent = last is not None and arrived - min(last.at, self._asked_at) < _POSITIONS_AGE_FOR_METRICS
         if last is not None and recent and last.snapshot == self._published_state.read():
             return last.reply
-        yield from self._with_positions(request, _FOR_METRICS)
-        return (yield from self._in("documents", partial(self._metrics_after, self.clock.now())))
+        yield from self._with_positions(request, _POSITIONS_AGE_FOR_METRICS)
+        return (yield from self._run_in_lane("documents", partial(self._metrics_after, self.clock.now())))
 
     def _metrics_after(self, moment: Instant) -> Reply:
         """Returns metrics that were read after that moment. One text serves all scrapes that have waited for it."""
@@ -289,8 +295,8 @@ class RequestHandler:
 
     def _with_members(self, request: HttpRequest, requester: Requester) -> HttpRequest:
         cluster = self._published_state.last_cluster
-        heard = NO_ANSWERS if cluster is None else self._members.hear(cluster, self._me)
-        return replace(request, heard=heard, may=self._may(requester))
+        poll = NO_ANSWERS if cluster is None else self._members.poll(cluster, self._me)
+        return replace(request, poll=poll, permission=self._permission(requester))
 
     def _try_candidates(self, switchover: FailoverRequest) -> None:
         """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current.
@@ -306,7 +312,7 @@ class RequestHandler:
             if answer.reachable and not answer.tags.nofailover and (why := hazards.untried(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
 
-    def _may(self, requester: Requester) -> str:
+    def _permission(self, requester: Requester) -> str:
         """`operate`, `read`, or `log in` where an account is all that is missing."""
         refusal = self._refusal_to_operate(requester)
         return "operate" if refusal is None else "log in" if refusal.status == 401 else "read"
@@ -318,7 +324,7 @@ class RequestHandler:
         )
         return refusal(requester) and refusal(replace(requester, authorization=""))
 
-    def _hand_on(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
+    def _forward(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
         """Forwards a command to another member, which checks it again."""
         cluster = self._published_state.last_cluster
         member = cluster.member(name) if cluster is not None else None
@@ -329,7 +335,7 @@ class RequestHandler:
             return Reply(400, "the body is not a JSON object")
         call = replace(ApiCall.to(member, request.method, request.endpoint, body), requester=requester.description)
         try:
-            answer = self._services.client.call(call, budget=_HANDED_ON)
+            answer = self._services.client.call(call, budget=_FORWARD_TIMEOUT)
         except PgctlError as error:
             return Reply(503, f"{error}{f': {error.detail}' if error.detail else ''}")
         return Reply(answer.status, answer.text)
@@ -337,25 +343,27 @@ class RequestHandler:
     def _member_addresses(self) -> frozenset[str]:
         return member_addresses(api_status.known_cluster(self._published_state.read(), self.clock.now()))
 
-    def _positions_good_for(self, request: HttpRequest) -> float | None:
+    def _max_positions_age(self, request: HttpRequest) -> float | None:
         """How old positions in the answer may be, in seconds; None: as the last cycle saw them."""
         if request.detailed or request.asks_members:
-            return _FOR_METRICS
-        near = request.endpoint == schema.STATUS and failover_requests.handover_near(self._published_state.last_view)
-        return _FOR_HANDOVER if near else None
+            return _POSITIONS_AGE_FOR_METRICS
+        is_handover_near = request.endpoint == schema.STATUS and failover_requests.handover_near(
+            self._published_state.last_view
+        )
+        return _POSITIONS_AGE_FOR_HANDOVER if is_handover_near else None
 
-    def _with_positions(self, request: HttpRequest, good_for: float) -> Steps[HttpRequest]:
+    def _with_positions(self, request: HttpRequest, max_age: float) -> Steps[HttpRequest]:
         """Has the positions renewed, and notes whether that succeeded in time. If not, the answer has the last ones."""
-        oldest = self.clock.now() - good_for
+        oldest = self.clock.now() - max_age
         with suppress(Refused):
-            yield from self._in("positions", partial(self._renew_positions, good_for), _POSITIONS_WITHIN)
-        return replace(request, current=self._published_state.positions_at >= oldest)
+            yield from self._run_in_lane("positions", partial(self._renew_positions, max_age), _POSITIONS_WITHIN)
+        return replace(request, has_current_lsn=self._published_state.positions_at >= oldest)
 
-    def _renew_positions(self, good_for: float) -> None:
+    def _renew_positions(self, max_age: float) -> None:
         """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""
         with suppress(ServerError):  # the cycles query the server too, and report the error
             server = self._published_state.read().view.server
-            if api_status.answering(server) and not server.problem and self.clock.now() - self._asked_at >= good_for:
+            if api_status.answers_queries(server) and not server.problem and self.clock.now() - self._asked_at >= max_age:
                 positions = self._services.server.positions(_PATIENCE)
                 self._asked_at = self.clock.now()
                 self._published_state.set_positions(positions, self._asked_at)
@@ -373,7 +381,7 @@ class RequestHandler:
     def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
         deadline = Instant(self.clock.now() + accepted.limit.seconds)
-        is_known = self._is_known(requester)
+        is_known = self._is_trusted(requester)
 
         def queue(reply: Callable[[Reply], None]) -> None:
             command = Command(

@@ -20,10 +20,10 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes, parse_seconds
 
-_LEADING = ("leader", "primary", "standby_leader")
+_LEADER_CHECKS = ("leader", "primary", "standby_leader")
 """Checks that tags do not filter."""
 
-_EXACT = {
+_CHECKS_BY_EXACT_PATH = {
     "/sync": "sync", "/synchronous": "sync",
     "/quorum": "quorum",
     "/async": "async", "/asynchronous": "async",
@@ -36,8 +36,8 @@ class BadQuery(Exception):
     """An invalid parameter of the query; the message names it."""
 
 
-def check(path: str) -> str:
-    """Which check a path asks for; empty when none. First match wins, mostly by parts of the path."""
+def check_name(path: str) -> str:
+    """Returns the check that a path asks for, or an empty text. The first match counts, mostly of a part of the path."""
     if path == "/":
         return "primary"
     if "standby_leader" in path or "standby-leader" in path:
@@ -50,59 +50,73 @@ def check(path: str) -> str:
         return "replica"
     if "read-only" in path and "sync" not in path and "quorum" not in path:
         return "read_only"
-    return "health" if "health" in path else _EXACT.get(path, "")
+    return "health" if "health" in path else _CHECKS_BY_EXACT_PATH.get(path, "")
 
 
 def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
     """Whether the check that `path` asks for holds; `report` is its `summary`. Raises BadQuery."""
-    name = check(path)
-    return _results(query, snapshot, report, now).get(name, False) and (name in _LEADING or _tags_match(query, snapshot))
+    name = check_name(path)
+    return _results(query, snapshot, report, now).get(name, False) and (
+        name in _LEADER_CHECKS or _tags_match(query, snapshot)
+    )
 
 
 def _results(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> Mapping[str, bool]:
-    """The result of each check, by its name."""
+    """Returns the result of each check, by its name."""
     view = snapshot.view
-    serves, wraparound = serving.reported_failure(view) is None, view.server.wraparound
+    passes_probe = serving.reported_failure(view) is None
     last_seen = Phase.PRIMARY if snapshot.promoted else view.server.phase
-    phase = last_seen if serves and api_status.fresh(snapshot, now) else Phase.HUNG
-    role, running = report.role, serves and report.state == State.RUNNING
-    sync, quorum = bool(report.sync_standby), bool(report.quorum_standby)
-    cluster = api_status.known_cluster(snapshot, now)
-    standby_cluster = view.settings.standby_cluster is not None
-    locked = snapshot.lease.left(now) > 0
-    replica = running and role == Role.REPLICA and not snapshot.promoted
-    replica = replica and not view.host.tags.noloadbalance and not _diverged(snapshot)
-    wanted = query.get("replication_state") in (None, report.replication_state or None)
-    replica = replica and not _lagging(query, snapshot, now) and not _stale(query, snapshot, now)
-    replica = replica and wanted and not replay_progress.hangs(view)
-    if cluster is None and view.settings.pause:
-        primary = phase is Phase.PRIMARY and not api_status.apart(view)
-        standby_leader = phase is Phase.STANDBY and role == Role.STANDBY_LEADER
+    phase = last_seen if passes_probe and api_status.is_observed_recently(snapshot, now) else Phase.HUNG
+    is_running = passes_probe and report.state == State.RUNNING
+    is_dcs_known = api_status.known_cluster(snapshot, now) is not None
+    is_standby_cluster = view.settings.standby_cluster is not None
+    has_lease = snapshot.lease.left(now) > 0
+    replica = is_running and _is_fit_replica(query, snapshot, report, now)
+    if view.settings.pause and not is_dcs_known:
+        primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(view)
+        standby_leader = phase is Phase.STANDBY and report.role == Role.STANDBY_LEADER
         leader = primary or standby_leader
     else:
-        leader = locked
-        primary = locked and not standby_cluster and phase is Phase.PRIMARY
-        standby_leader = locked and standby_cluster and phase is Phase.STANDBY
-        replica = replica and not (locked and standby_cluster)
-    leads, seen = primary or standby_leader, cluster is not None  # only the DCS lists the synchronous standbys
+        leader = has_lease
+        primary = has_lease and not is_standby_cluster and phase is Phase.PRIMARY
+        standby_leader = has_lease and is_standby_cluster and phase is Phase.STANDBY
+        replica = replica and not (has_lease and is_standby_cluster)
+    leads = primary or standby_leader
+    wraparound = view.server.wraparound
+    sync = bool(report.sync_standby)
+    quorum = bool(report.quorum_standby)
     return {
         "leader": leader,
         "primary": primary and not (wraparound and wraparound.stopped),
         "standby_leader": standby_leader,
         "replica": replica,
         "read_only": leads or replica,
-        "health": running,
-        "sync": seen and replica and sync,
-        "quorum": seen and replica and quorum,
-        "async": seen and replica and not sync and not quorum,
-        "read_only_sync": seen and (leads or (replica and sync)),
-        "read_only_quorum": seen and (leads or (replica and quorum)),
+        "health": is_running,
+        # Only the DCS lists the synchronous standbys.
+        "sync": is_dcs_known and replica and sync,
+        "quorum": is_dcs_known and replica and quorum,
+        "async": is_dcs_known and replica and not sync and not quorum,
+        "read_only_sync": is_dcs_known and (leads or (replica and sync)),
+        "read_only_quorum": is_dcs_known and (leads or (replica and quorum)),
     }
+
+
+def _is_fit_replica(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
+    """Whether this is a standby that may serve reads, and that meets the query's demands. Raises BadQuery."""
+    view = snapshot.view
+    is_standby = report.role == Role.REPLICA and not snapshot.promoted
+    if not is_standby or view.host.tags.noloadbalance or _diverged(snapshot):
+        return False
+    if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):
+        return False
+    has_wanted_state = query.get("replication_state") in (None, report.replication_state or None)
+    return has_wanted_state and not replay_progress.hangs(view)
 
 
 def _diverged(snapshot: AgentSnapshot) -> bool:
     """Whether the last decision was made on data that has diverged, or such data is being repaired or replaced now."""
-    job, decided = snapshot.view.job, snapshot.decided_view
+    job = snapshot.view.job
+    decided = snapshot.decided_view
     repairing = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
     return repairing or (decided is not None and divergence.diverged(decided) is True)
 
@@ -126,8 +140,8 @@ def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bo
     view = snapshot.view
     if api_status.state(snapshot, now) != State.RUNNING or view.server.phase is not Phase.STANDBY:
         return False
-    ahead = leader_position(snapshot, now)
-    if not view.server.replication_state or ahead is None or replay_progress.hangs(view):
+    leader_lsn = leader_position(snapshot, now)
+    if not view.server.replication_state or leader_lsn is None or replay_progress.hangs(view):
         return False
     try:
         limit = int(parse_bytes(query["lag"]))
@@ -135,17 +149,17 @@ def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bo
         limit = view.settings.maximum_lag_on_failover
     replayed = view.server.replay_lsn
     position = (view.server.receive_lsn or replayed) if query.get("mode") == "write" else replayed
-    return position is not None and ahead <= position + limit
+    return position is not None and leader_lsn <= position + limit
 
 
 def leader_position(snapshot: AgentSnapshot, now: Instant) -> int | None:
     """How far the leader is known to be, in bytes: by the DCS or by this server's WAL receiver; None when by neither."""
     cluster = api_status.known_cluster(snapshot, now)
-    heard = snapshot.view.server.upstream_lsn
-    return max((at for at in (cluster and cluster.status.optime, heard) if at is not None), default=None)
+    upstream_lsn = snapshot.view.server.upstream_lsn
+    return max((at for at in (cluster and cluster.status.optime, upstream_lsn) if at is not None), default=None)
 
 
-def _lagging(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
+def _exceeds_lag(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
     """Whether this replica is more than `lag` behind. One that has replayed nothing lags behind any known leader."""
     if "lag" not in query:
         return False
@@ -153,12 +167,12 @@ def _lagging(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) ->
         limit = parse_bytes(query["lag"])
     except ValueError as error:
         raise BadQuery(f"lag: {error}") from error
-    ahead = leader_position(snapshot, now) or 0
+    leader_lsn = leader_position(snapshot, now) or 0
     replayed = snapshot.view.server.replay_lsn
-    return ahead > 0 if replayed is None else ahead > replayed + limit
+    return leader_lsn > 0 if replayed is None else leader_lsn > replayed + limit
 
 
-def _stale(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
+def _exceeds_lag_time(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
     """Whether this replica holds WAL back on purpose, or has not replayed what the leader had `lag_time` ago."""
     if "lag_time" not in query:
         return False

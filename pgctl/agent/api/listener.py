@@ -65,7 +65,8 @@ def backlog(section: RestSection) -> int:
 
 def _places(section: RestSection, place: str) -> list[tuple[int, tuple[str, int]]]:
     """(family, address) to listen on, in order."""
-    port, host = section.listen_port, section.listen_host
+    port = section.listen_port
+    host = section.listen_host
     if host in ("", "*"):
         wide = [(socket.AF_INET6, ("::", port))] if socket.has_dualstack_ipv6() else []
         return [*wide, (socket.AF_INET, ("0.0.0.0", port))]

@@ -16,64 +16,69 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient, listening
 
-_GOOD_FOR = 1.0
+_REUSED_FOR = 1.0
 """Seconds for which an answer is reused."""
-_PATIENCE = Seconds(1.0)
-_WATCHED = 10.0
+_TIMEOUT = Seconds(1.0)
+_COMPARABLE_WITHIN = 10.0
 """Two rounds of answers are compared only if they are at most so many seconds apart."""
 
 
-class Heard(NamedTuple):
-    """`statuses`: of all members but this one, by name. `silent_since`: when those that are unreachable answered last, or
-    were first found unreachable. `listening`: those of them whose servers still accept connections. `refused_since`:
-    when one of them was last seen as a primary, if none is now.
-    """
+class MemberPoll(NamedTuple):
+    """The other members' answers to one round of requests, and what follows from a comparison with earlier rounds."""
 
     at: Instant = Instant(0)
     statuses: Mapping[str, PeerStatus] = MappingProxyType({})
     silent_since: Mapping[str, Instant] = MappingProxyType({})
+    """When each unreachable member answered last, or else was first found unreachable."""
     listening: frozenset[str] = frozenset()
-    refused_since: Instant | None = None
-    primary: bool = False
-    """One of them seems to be a primary."""
+    """The unreachable members whose servers still accept connections."""
+    primary_last_seen_at: Instant | None = None
+    """When one of the members was last seen as a primary, if none is now."""
+    has_primary: bool = False
+    """One of the members seems to be a primary."""
     seen_lost: frozenset[str] = frozenset()
     """These have been polled since before they became unreachable. The others may have been so before `silent_since`."""
 
 
-NO_ANSWERS = Heard()
+NO_ANSWERS = MemberPoll()
 
 
-class Members:
+class MemberPoller:
     """One thread uses it, for all requests."""
 
     def __init__(self, client: MemberClient, clock: Clock, path: str = schema.DETAILED) -> None:
         self._path = path
         self._client = client
         self._clock = clock
-        self._heard = NO_ANSWERS
+        self._last_poll = NO_ANSWERS
 
-    def hear(self, cluster: Cluster, me: str) -> Heard:
-        """The members' answers, at most a second old."""
-        if self._heard is NO_ANSWERS or self._clock.now() - self._heard.at > _GOOD_FOR:
-            self._heard = self._ask(cluster, me)
-        return self._heard
+    def poll(self, cluster: Cluster, me: str) -> MemberPoll:
+        """Returns the members' answers, which are at most a second old."""
+        if self._last_poll is NO_ANSWERS or self._clock.now() - self._last_poll.at > _REUSED_FOR:
+            self._last_poll = self._ask(cluster, me)
+        return self._last_poll
 
-    def _ask(self, cluster: Cluster, me: str) -> Heard:
-        began, last = self._clock.now(), self._heard
+    def _ask(self, cluster: Cluster, me: str) -> MemberPoll:
+        began = self._clock.now()
+        last = self._last_poll
         others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
         asked = [member for member in others.values() if member.api_url]
-        answers = self._client.status(asked, budget=_PATIENCE, path=self._path)
+        answers = self._client.status(asked, budget=_TIMEOUT, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
-        known = last if began - last.at < _WATCHED else NO_ANSWERS
+        recent = last if began - last.at < _COMPARABLE_WITHIN else NO_ANSWERS
         # A member may have come back and gone again while nobody asked.
-        answered_last = {name for name in silent if answered(known.statuses.get(name))}
-        since = {name: known.silent_since.get(name, known.at if name in answered_last else began) for name in silent}
-        seen_lost = frozenset(name for name in silent if name in answered_last or name in known.seen_lost)
-        servers = listening(self._client, cluster.members, answers)
-        primary = cluster.leader_name in servers or any(status.primary for status in answers)
-        heard = Heard(self._clock.now(), statuses, since, servers, primary=primary, seen_lost=seen_lost)
-        return heard if heard.primary else heard._replace(refused_since=known.at if known.primary else last.refused_since)
+        answered_last = {name for name in silent if answered(recent.statuses.get(name))}
+        since = {name: recent.silent_since.get(name, recent.at if name in answered_last else began) for name in silent}
+        seen_lost = frozenset(name for name in silent if name in answered_last or name in recent.seen_lost)
+        listening_servers = listening(self._client, cluster.members, answers)
+        has_primary = cluster.leader_name in listening_servers or any(status.primary for status in answers)
+        poll = MemberPoll(
+            self._clock.now(), statuses, since, listening_servers, has_primary=has_primary, seen_lost=seen_lost
+        )
+        if has_primary:
+            return poll
+        return poll._replace(primary_last_seen_at=recent.at if recent.has_primary else last.primary_last_seen_at)
 
 
 def answered(status: PeerStatus | None) -> bool:

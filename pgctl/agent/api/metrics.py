@@ -71,7 +71,9 @@ def _version() -> str:
 
 
 def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
-    server, role, state = snapshot.view.server, api_status.role(snapshot, now), api_status.state(snapshot, now)
+    server = snapshot.view.server
+    role = api_status.role(snapshot, now)
+    state = api_status.state(snapshot, now)
     report = api_status.summary(snapshot, now)
     started = server.postmaster.start_time if server.postmaster else None
     replication = server.replication_state if server.phase is Phase.STANDBY else None
@@ -104,8 +106,10 @@ def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
 
 def _positions(server: ServerState, role: str, report: MemberReport) -> list[Sample]:
     """Positions in bytes, 0 where they do not apply or are not known."""
-    primary, standby = server.phase is Phase.PRIMARY, server.phase is Phase.STANDBY
-    received, replayed = server.receive_lsn or server.replay_lsn or 0, server.replay_lsn or 0
+    primary = server.phase is Phase.PRIMARY
+    standby = server.phase is Phase.STANDBY
+    received = server.receive_lsn or server.replay_lsn or 0
+    replayed = server.replay_lsn or 0
     return [
         Sample("patroni_xlog_location", "Position of a primary in bytes", (server.lsn or 0) if primary else 0,
                "counter"),
@@ -158,7 +162,8 @@ def _backups(snapshot: AgentSnapshot) -> list[Sample]:
 
 def _exhaustion(snapshot: AgentSnapshot) -> list[Sample]:
     server = snapshot.view.server
-    disk, ids = server.disk, server.wraparound
+    disk = server.disk
+    ids = server.wraparound
     shares = (disk.free / (disk.total or 1), disk.wal_free / (disk.wal_total or 1)) if disk else (1.0,)
     return [
         Sample("pgctl_disk_free_ratio", "Free part of the fuller file system of data and pg_wal, 1 if unknown", min(shares)),
@@ -204,7 +209,8 @@ def _verdict(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
 
 
 def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
-    view, decision = snapshot.view, snapshot.decision
+    view = snapshot.view
+    decision = snapshot.decision
     job = view.job.job.name if view.job is not None and not view.job.ended else ""
     return [
         Sample("pgctl_lease_seconds_left", "Seconds left of this member's lease on the leader key, 0 if it has none",

@@ -17,7 +17,7 @@ from pgctl.agent.api import health as api_health
 from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.explain import explain
-from pgctl.agent.api.members import NO_ANSWERS, Heard
+from pgctl.agent.api.members import NO_ANSWERS, MemberPoll
 from pgctl.agent.api.validation import request as validation
 from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import JSON, Reply
@@ -49,11 +49,11 @@ class HttpRequest:
     path: str
     query: Mapping[str, str]
     body: bytes | None = None
-    heard: Heard = NO_ANSWERS
+    poll: MemberPoll = NO_ANSWERS
     """The other members' answers, if `asks_members`."""
-    may: str = ""
+    permission: str = ""
     """What its sender may do: `operate`, `read` or `log in`."""
-    current: bool = False
+    has_current_lsn: bool = False
     """Whether the published WAL positions were renewed for it."""
     has_access_file: bool = False
     known: Handlers = field(default=(), repr=False, compare=False)
@@ -75,14 +75,14 @@ class HttpRequest:
         return max(each.operation.level for each in self.handlers)
 
     @cached_property
-    def changes(self) -> bool:
+    def is_command(self) -> bool:
         """Whether this is one of the known commands."""
         return bool(self.handlers)
 
     @cached_property
     def is_anonymous(self) -> bool:
         """Whether it changes something, and yet needs no account."""
-        return self.changes and self.level is Level.NOTHING
+        return self.is_command and self.level is Level.NOTHING
 
     @cached_property
     def asked_about(self) -> "HttpRequest":
@@ -92,13 +92,13 @@ class HttpRequest:
     @cached_property
     def is_ping(self) -> bool:
         """Whether a leader in failsafe mode asks for a promise."""
-        return self.changes and self.endpoint == schema.FAILSAFE
+        return self.is_command and self.endpoint == schema.FAILSAFE
 
     @cached_property
     def is_health_check(self) -> bool:
         """Whether only the status code of the answer matters."""
         probes = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
-        return probes and not (self.changes or self.asks_members)
+        return probes and not (self.is_command or self.asks_members)
 
     @cached_property
     def asks_members(self) -> bool:
@@ -108,7 +108,7 @@ class HttpRequest:
     @cached_property
     def for_member(self) -> str:
         """The member that is to carry out the command; empty for this one."""
-        return self.query.get("member", "") if self.changes and self.endpoint in _HANDED_ON else ""
+        return self.query.get("member", "") if self.is_command and self.endpoint in _FORWARDED else ""
 
     @cached_property
     def detailed(self) -> bool:
@@ -134,13 +134,13 @@ class HttpRequest:
     @cached_property
     def role_check(self) -> str:
         """The path and query of a health check that a drained member fails; empty for any other request."""
-        is_of_role = self.is_health_check and api_health.check(self.path) not in ("", "health")
+        is_of_role = self.is_health_check and api_health.check_name(self.path) not in ("", "health")
         return f"{self.path} {sorted(self.query.items())}" if is_of_role else ""
 
     @cached_property
     def asks_for_primary(self) -> bool:
         """A health check that only the primary passes."""
-        return self.is_health_check and api_health.check(self.path) == "primary"
+        return self.is_health_check and api_health.check_name(self.path) == "primary"
 
 
 def parse_request(method: str, target: str, known: Handlers = ()) -> HttpRequest:
@@ -154,7 +154,7 @@ def parse_request(method: str, target: str, known: Handlers = ()) -> HttpRequest
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
     """Answers a request whose access has been checked."""
-    if request.changes:
+    if request.is_command:
         return validation.judge(request.handlers, ChangeRequest(request.body, snapshot, now, wall))
     if request.method not in schema.READS:
         return UNSUPPORTED
@@ -170,10 +170,10 @@ def _json(status: int, value: object) -> Reply:
 
 def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
     try:
-        good = api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
+        is_healthy = api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery as error:
         return Reply(400, str(error))
-    return _json(200 if good else 503, api_status.status(snapshot, now))
+    return _json(200 if is_healthy else 503, api_status.status(snapshot, now))
 
 
 def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> int:
@@ -189,19 +189,19 @@ def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) ->
 
 
 def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    return _json(200, api_status.status(snapshot, now, detailed=request.detailed, current=request.current))
+    return _json(200, api_status.status(snapshot, now, detailed=request.detailed, has_current_lsn=request.has_current_lsn))
 
 
-def _unread(snapshot: AgentSnapshot) -> Reply:
+def _dcs_not_read(snapshot: AgentSnapshot) -> Reply:
     return Reply(
         503, "the DCS has not been read yet" + (f": {snapshot.view.dcs_problem}" if snapshot.view.dcs_problem else "")
     )
 
 
-def _stored(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
+def _stored_document(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
     """A document from the last reading of the DCS: 200 while that is current, then 503 with the same body."""
     if snapshot.cluster is None:
-        return _unread(snapshot)
+        return _dcs_not_read(snapshot)
     cluster = snapshot.cluster
     if request.has_access_file and request.endpoint == schema.CONFIG and cluster.config is not None:
         cluster = cluster._replace(config=secret_settings.for_access_files(cluster.config))
@@ -209,11 +209,11 @@ def _stored(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
     if document is None:
         return Reply(502, "the DCS holds no usable configuration")
     status = 503 if api_status.known_cluster(snapshot, now) is None else 200
-    return Reply(status, _one_copy(json.dumps(document, default=str)), JSON)
+    return Reply(status, _shared_copy(json.dumps(document, default=str)), JSON)
 
 
 @lru_cache(maxsize=1)
-def _one_copy(text: str) -> str:
+def _shared_copy(text: str) -> str:
     """Replies with the same large document share its text, however many of them wait to be sent."""
     return text
 
@@ -227,15 +227,18 @@ def _failsafe(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -> Reply:
 
 
 def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
-    return _json(200, overview.overview(snapshot, request.heard, now, wall, request.may, current=request.current))
+    return _json(
+        200,
+        overview.overview(snapshot, request.poll, now, wall, request.permission, has_current_lsn=request.has_current_lsn),
+    )
 
 
 def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
     """What a switchover would do now, as `--dry-run` shows it."""
     cluster = snapshot.cluster
-    statuses = overview.all_statuses(snapshot, request.heard, now)
+    statuses = overview.all_statuses(snapshot, request.poll, now)
     if cluster is None:
-        return _unread(snapshot)
+        return _dcs_not_read(snapshot)
     wanted = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
     found = rejections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
     told = forecast.of_switchover(cluster, wanted, statuses)
@@ -249,9 +252,9 @@ def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wal
     cluster = snapshot.cluster
     name = request.query.get("member") or snapshot.view.me
     if cluster is None:
-        return _unread(snapshot)
+        return _dcs_not_read(snapshot)
     member = cluster.member(name)
-    status = overview.all_statuses(snapshot, request.heard, now).get(name)
+    status = overview.all_statuses(snapshot, request.poll, now).get(name)
     why = "is no member" if member is None else "is unreachable" if status is None or not status.answered else ""
     told = forecast.of_restart(cluster, (member,) if member else (), {name: why} if why else {})
     return _json(200, forecast.document(cluster.scope, told))
@@ -270,7 +273,7 @@ _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] =
     schema.STATUS: _status,
     schema.LIVENESS: lambda _, found, now: Reply(200 if api_health.alive(found, now) else 503),
     schema.READINESS: lambda request, found, now: Reply(200 if api_health.ready(request.query, found, now) else 503),
-    **dict.fromkeys(_DOCUMENTS, _stored),
+    **dict.fromkeys(_DOCUMENTS, _stored_document),
     schema.FAILSAFE: _failsafe,
     schema.METRICS: lambda _, found, now: Reply(200, metrics.render(found, now), metrics.TYPE),
     schema.EXPLAIN: lambda _, found, now: _json(200, explanation_document.write(explain(found, now))),
@@ -280,7 +283,7 @@ _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] =
 }
 _KNOWN_READS = frozenset({*_READERS, schema.DCS})
 """`handler` answers `/dcs` itself."""
-_HANDED_ON = (schema.RESTART, schema.RELOAD)
+_FORWARDED = (schema.RESTART, schema.RELOAD)
 _FOR_PEOPLE: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
     schema.OVERVIEW: _overview,
     schema.SWITCHOVER: _switchover,

@@ -87,7 +87,8 @@ class RestServer:
 
     def _listen(self, section: RestSection) -> None:
         """Existing connections stay. Raises ConfigError; then nothing has changed."""
-        last, context = self.handler.options.section, listener.context(section) if section.certfile else None
+        last = self.handler.options.section
+        context = listener.context(section) if section.certfile else None
         stays = self._sockets and (section.listen_host, section.listen_port) == (last.listen_host, last.listen_port)
         sockets = self._sockets if stays else listener.open_sockets(section)
         self._context = context
@@ -96,11 +97,13 @@ class RestServer:
                 each.listen(listener.backlog(section))
             return
         if not self._sockets:
-            self._epoll, self._wakeup = select.epoll(), Wakeup()
+            self._epoll = select.epoll()
+            self._wakeup = Wakeup()
             self._epoll.register(self._wakeup, select.EPOLLIN)
             self.handler.lanes.pool.fill()
             self._thread.start()
-        self._sockets, done = sockets, threading.Event()
+        self._sockets = sockets
+        done = threading.Event()
         self._post(partial(self._listen_on, sockets))
         self._post(done.set)
         done.wait(_PATIENCE)
@@ -209,7 +212,8 @@ class RestServer:
             wait = next(connection.steps) if error is None else connection.steps.throw(error)
             if wait.events != connection.wait.events:
                 self._epoll.modify(connection.wire.socket, wait.events)
-            connection.wait, self._due = wait, min(self._due, wait.until)
+            connection.wait = wait
+            self._due = min(self._due, wait.until)
             if wait.begin is not None:
                 wait.begin(partial(self._post, partial(self._resume, connection, wait)))
         except StopIteration:

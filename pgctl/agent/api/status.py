@@ -29,13 +29,14 @@ UNKNOWN = "unknown"
 
 def known_cluster(snapshot: AgentSnapshot, now: Instant) -> Cluster | None:
     """The cluster as last read from the DCS; None when that failed or is older than the TTL."""
-    cluster, read_at = snapshot.view.cluster, snapshot.cluster_read_at
+    cluster = snapshot.view.cluster
+    read_at = snapshot.cluster_read_at
     if cluster is None or read_at is None or now - read_at > snapshot.view.settings.ttl:
         return None
     return cluster
 
 
-def fresh(snapshot: AgentSnapshot, now: Instant) -> bool:
+def is_observed_recently(snapshot: AgentSnapshot, now: Instant) -> bool:
     """Whether the server was observed within the last two TTLs.
 
     The loop observes it more often, even if every reading of the DCS times out. An older observation means that the loop
@@ -44,12 +45,12 @@ def fresh(snapshot: AgentSnapshot, now: Instant) -> bool:
     return now - snapshot.view.now <= 2 * snapshot.view.settings.ttl
 
 
-def answering(server: ServerState) -> bool:
+def answers_queries(server: ServerState) -> bool:
     """Whether the server answered a query at the last probe."""
     return server.phase in (Phase.PRIMARY, Phase.STANDBY)
 
 
-def apart(view: View) -> bool:
+def is_upgrade_subscriber(view: View) -> bool:
     """Whether the server here only follows one of another major version, by what the DCS said last."""
     cluster = view.last_read
     return cluster is not None and cluster.upgrade.is_upgrade_subscriber(view.me)
@@ -62,7 +63,7 @@ def role(snapshot: AgentSnapshot, now: Instant) -> str:
     """
     view = snapshot.view
     if view.server.phase is Phase.PRIMARY:
-        return Role.DEMOTED if apart(view) else Role.PRIMARY
+        return Role.DEMOTED if is_upgrade_subscriber(view) else Role.PRIMARY
     if view.server.phase is not Phase.STANDBY:
         return member_key.role(view)
     leads = snapshot.lease.left(now) > 0 or (snapshot.cluster is not None and snapshot.cluster.leader_name == view.me)
@@ -71,7 +72,7 @@ def role(snapshot: AgentSnapshot, now: Instant) -> str:
 
 def state(snapshot: AgentSnapshot, now: Instant) -> str:
     """The state text; `unknown` when the server is believed to run and could not be asked, or not lately."""
-    if snapshot.view.server.phase is Phase.HUNG or not fresh(snapshot, now):
+    if snapshot.view.server.phase is Phase.HUNG or not is_observed_recently(snapshot, now):
         return UNKNOWN
     return member_key.state(snapshot.view)
 
@@ -98,12 +99,15 @@ def summary(snapshot: AgentSnapshot, now: Instant) -> MemberReport:
     )
 
 
-def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, current: bool = False) -> dict[str, object]:
+def status(
+    snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, has_current_lsn: bool = False
+) -> dict[str, object]:
     """Returns the body of `/patroni` and of every health check.
 
-    `detailed`: for people who look at the cluster. `current`: the WAL positions were read for this answer.
+    `detailed`: for people who look at the cluster. `has_current_lsn`: the WAL positions were read for this answer.
     """
-    view, server = snapshot.view, snapshot.view.server
+    view = snapshot.view
+    server = snapshot.view.server
     own = candidates.own_status(view)
     senders = own.senders if own.primary else None
     report = summary(snapshot, now)._replace(
@@ -143,9 +147,9 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         unready_slots=own.unready_slots,
         restored_to=_restored_to(view),
         may_lead_in_s=round(snapshot.promise.unknown_for(view.settings, now), 3) if snapshot.promise is not None else 0.0,
-        current_lsn=detailed and current,
+        current_lsn=detailed and has_current_lsn,
     )
-    if answering(server):
+    if answers_queries(server):
         report = _with_server(report, server)
     return report_document.write(_with_details(report, snapshot, now) if detailed else report)
 
@@ -168,7 +172,8 @@ def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
 
 
 def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -> MemberReport:
-    view, server = snapshot.view, snapshot.view.server
+    view = snapshot.view
+    server = snapshot.view.server
     link = partner.link_of(snapshot.contact, now)
     backup = server.last_backup
     return report._replace(

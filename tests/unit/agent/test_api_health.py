@@ -248,6 +248,6 @@ def test_readiness(found: AgentSnapshot, query: str, status: int) -> None:
 
 
 def test_checks_are_found_in_the_contract_s_order() -> None:
-    assert api_health.check("/standby-leader-primary") == "standby_leader"
-    assert api_health.check("/read-only-replica") == "replica"
-    assert api_health.check("/read-only-syncx") == ""
+    assert api_health.check_name("/standby-leader-primary") == "standby_leader"
+    assert api_health.check_name("/read-only-replica") == "replica"
+    assert api_health.check_name("/read-only-syncx") == ""

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from pgctl.agent.api import overview as api_overview
-from pgctl.agent.api.members import Heard, Members
+from pgctl.agent.api.members import MemberPoll, MemberPoller
 from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.config.sections import Credentials
 from pgctl.ha.types.view import View
@@ -111,28 +111,28 @@ def test_whether_writes_work_and_who_could_take_over(
 
 def test_a_lost_leader_is_known_at_once_and_writes_ended_when_it_answered_last() -> None:
     clock, others, reading = FakeClock(), FakeMembers(), cluster("a", "b", "c", leader="b")
-    members = Members(others, clock)
+    members = MemberPoller(others, clock)
     others.answers = {each.name: answer(each, reading) for each in reading.members}
-    assert members.hear(reading, "a").primary
+    assert members.poll(reading, "a").has_primary
     clock.time += 2
     del others.answers["b"]
-    heard = members.hear(reading, "a")
-    assert (heard.primary, heard.refused_since, dict(heard.silent_since)) == (False, 1000.0, {"b": 1000.0})
+    poll = members.poll(reading, "a")
+    assert (poll.has_primary, poll.primary_last_seen_at, dict(poll.silent_since)) == (False, 1000.0, {"b": 1000.0})
     clock.time += 30
-    assert members.hear(reading, "a").refused_since == 1000.0
+    assert members.poll(reading, "a").primary_last_seen_at == 1000.0
 
 
 def test_the_time_of_a_loss_is_known_only_if_the_member_was_polled_all_along() -> None:
     clock, others, reading = FakeClock(), FakeMembers(), cluster("a", "b", "c", leader="a")
-    members = Members(others, clock)
+    members = MemberPoller(others, clock)
     others.answers = {"b": answer(reading.member("b"), reading)}
-    members.hear(reading, "a")
+    members.poll(reading, "a")
     clock.time += 2
     others.answers = {}
-    assert members.hear(reading, "a").seen_lost == {"b"}
+    assert members.poll(reading, "a").seen_lost == {"b"}
     clock.time += 60
-    heard = members.hear(reading, "a")
-    assert not heard.seen_lost and heard.silent_since["b"] == clock.time
+    poll = members.poll(reading, "a")
+    assert not poll.seen_lost and poll.silent_since["b"] == clock.time
 
 
 def test_a_host_that_was_lost_before_the_page_was_opened_has_a_lower_bound(agent: Agent) -> None:
@@ -145,8 +145,8 @@ def test_a_host_that_was_lost_before_the_page_was_opened_has_a_lower_bound(agent
 def test_a_member_has_been_unreachable_at_least_since_it_left_the_dcs() -> None:
     gone = Event((readings.NOW - timedelta(seconds=47)).isoformat(), "gone", "c")
     known = readings.read(cluster("a", "b", leader="a", event_history=EventHistory((gone,))))
-    heard = Heard(silent_since={"c": Instant(998)})
-    assert api_overview._silence(known, heard, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
+    poll = MemberPoll(silent_since={"c": Instant(998)})
+    assert api_overview._silence(known, poll, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
 
 
 def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:
@@ -175,13 +175,13 @@ def test_commits_that_wait_for_a_standby_are_no_writes(agent: Agent) -> None:
     assert "synchronous standby" in overview(agent)["writes"]["why"]
     sender = {"replication": [{"application_name": "a", "sync_state": "sync"}]}
     agent.sees(reading, server=site.own_standby(), answers={"b": answer(reading.members[1], reading) | sender})
-    agent.server.handler._members = Members(agent.members, site.CLOCK)
+    agent.server.handler._members = MemberPoller(agent.members, site.CLOCK)
     assert overview(agent)["writes"] == {"work": True, "why": ""}
 
 
 def test_members_are_asked_only_while_people_look(agent: Agent) -> None:
     site.well(agent)
-    agent.server.handler._members = Members(agent.members, FakeClock())  # an answer is kept for a second
+    agent.server.handler._members = MemberPoller(agent.members, FakeClock())  # an answer is kept for a second
     for path in ("/primary", "/patroni", "/cluster", "/metrics", "/explain", "/events", "/ui"):
         ask(agent, path)
     assert agent.members.asked == 0

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.api import metrics, overview, status
-from pgctl.agent.api.members import Members
+from pgctl.agent.api.members import MemberPoller
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
@@ -65,7 +65,7 @@ def test_all_views_agree(prod, seed):
     snapshot = AgentSnapshot("prod", view, cluster=cluster, cluster_read_at=view.now, cluster_read_wall=view.wall)
     prod.agent("d").answers["GET", "/patroni"] = (200, status.status(snapshot, view.now))
     client = Patient(CtlSection())
-    heard = Members(client, clock).hear(cluster, "d")
+    poll = MemberPoller(client, clock).poll(cluster, "d")
     client.close()
 
     shown = prod.run("status", "-f", "json")
@@ -82,7 +82,7 @@ def test_all_views_agree(prod, seed):
     explained = prod.run("explain").stdout
     assert all(each["remedy"] in explained for each in urgent) and (f"prod: {level}." in explained) == bool(urgent)
 
-    page = json.loads(json.dumps(overview.overview(snapshot, heard, view.now, view.wall, "read")["verdict"]))
+    page = json.loads(json.dumps(overview.overview(snapshot, poll, view.now, view.wall, "read")["verdict"]))
     assert [page[key] for key in ("level", "writes", "failover")] == [
         verdict[key] for key in ("level", "writes", "failover")
     ]
@@ -92,4 +92,4 @@ def test_all_views_agree(prod, seed):
         LEVELS.index(level),
         verdict["failover"]["ready"],
     )
-    assert f"prod: {level}." in alerts.trial("d", overview.reading(snapshot, heard, view.now, view.wall)).text
+    assert f"prod: {level}." in alerts.trial("d", overview.reading(snapshot, poll, view.now, view.wall)).text
