@@ -128,7 +128,8 @@ def write_promotion(history: History) -> dict[str, object]:
 def _history_line(row: object) -> HistoryLine | None:
     if not isinstance(row, list) or not 3 <= len(row) <= 5:
         return None
-    timeline, lsn = json_values.timeline(row[0]), json_values.position(row[1])
+    timeline = json_values.timeline(row[0])
+    lsn = json_values.position(row[1])
     if timeline is None or lsn is None:
         return None
     reason, timestamp, leader = [value if isinstance(value, str) else "" for value in [*row[2:], "", ""]][:3]
@@ -161,7 +162,8 @@ def read_failover_request(text: str) -> FailoverRequest | None:
         old = re.match(_LEGACY_FAILOVER_REQUEST, text)
         value = {"leader": old[1].strip(), "member": old[2].strip()} if old else None
     document = json_values.fields(value)
-    leader, candidate = json_values.name(document.get("leader")), json_values.name(document.get("member"))
+    leader = json_values.name(document.get("leader"))
+    candidate = json_values.name(document.get("member"))
     if leader is None and candidate is None:
         return None
     scheduled_at, error = json_values.timestamp(document.get("scheduled_at"))

@@ -147,7 +147,8 @@ def _write_failure(failure: FailedStart) -> dict[str, object]:
 
 def _read_copy(value: object) -> SettingsCopy | None:
     found = json_values.fields(value)
-    revision, written = json_values.integer(found.get("revision")), json_values.seconds(found.get("written"))
+    revision = json_values.integer(found.get("revision"))
+    written = json_values.seconds(found.get("written"))
     return None if revision is None or written is None else SettingsCopy(revision, written)
 
 
@@ -178,7 +179,8 @@ def _role(value: object) -> str:
 
 def _from_kwargs(value: object) -> str | None:
     kwargs = json_values.fields(value)
-    host, port = json_values.text(kwargs.get("host")), json_values.integer(kwargs.get("port"))
+    host = json_values.text(kwargs.get("host"))
+    port = json_values.integer(kwargs.get("port"))
     return addresses.postgres_url(host, port or 5432) if host else None
 
 

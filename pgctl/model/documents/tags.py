@@ -30,14 +30,16 @@ def read(written: Mapping[str, object]) -> Tags:
 
 def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
     """A sentence for each flag that is given together with its priority, or that another tag makes ineffective."""
-    twins = tuple(
-        f"{flag} and {twin} are both given: {flag} wins"
-        for flag, twin in _PRIORITY_TAGS.items()
-        if written.get(flag) is not None and written.get(twin) is not None
+    both_given = tuple(
+        f"{flag} and {priority} are both given: {flag} wins"
+        for flag, priority in _PRIORITY_TAGS.items()
+        if written.get(flag) is not None and written.get(priority) is not None
     )
     found = read(written)
-    in_vain = found.preferred_leader and found.nofailover
-    return (*twins, "preferred_leader has no effect on a member that is never promoted") if in_vain else twins
+    is_ineffective = found.preferred_leader and found.nofailover
+    return (
+        (*both_given, "preferred_leader has no effect on a member that is never promoted") if is_ineffective else both_given
+    )
 
 
 def unreadable(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -67,7 +69,7 @@ def _flag_and_priority(written: Mapping[str, object], flag: str) -> tuple[bool, 
     except (ValueError, OverflowError):
         number = 1
     is_set = _flag(written[flag]) if written.get(flag) is not None else number <= 0
-    return is_set, 0 if is_set else number if number > 0 else 1
+    return is_set, 0 if is_set else max(number, 1)
 
 
 def _is_published(key: str, value: object, written: Mapping[str, object]) -> bool:

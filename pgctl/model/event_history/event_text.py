@@ -258,9 +258,9 @@ def _requester(event: Event) -> str | None:
         return "The leader's agent requested this because it was shutting down."
     if event.by:
         return f"Requested by {event.by}."
-    has_author = event.what in (EventKind.SETTINGS, EventKind.PAUSE, EventKind.RESUME) or (
-        event.request and event.what in events.LEADER_CHANGES
-    )
+    changes_settings = event.what in (EventKind.SETTINGS, EventKind.PAUSE, EventKind.RESUME)
+    is_requested_leader_change = bool(event.request) and event.what in events.LEADER_CHANGES
+    has_author = changes_settings or is_requested_leader_change
     return "It is not known who requested this." if has_author else None
 
 

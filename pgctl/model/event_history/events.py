@@ -99,7 +99,7 @@ class WriteDowntime(NamedTuple):
 
     min_s: float
     max_s: float | None
-    """None if it is unknown when the refusal began."""
+    """None if it is unknown when writes began to fail."""
 
     @property
     def is_known(self) -> bool:
@@ -141,11 +141,12 @@ class Event(NamedTuple):
     why: str = ""
     failed: str = ""
     refused: WriteDowntime | None = None
+    """How long writes were refused because of this event."""
     lost: LostWal | None = None
     poolers: str = ""
     """The result of pausing the poolers."""
     disconnected: str = ""
-    """The clients that were disconnected because they held it up."""
+    """The clients that were disconnected because they delayed a stop or a promotion."""
     cause: str = ""
     """Of a failover: what the new leader saw happen to the former one."""
     synchronous: bool = False
@@ -182,7 +183,7 @@ class Reported(NamedTuple):
 
 
 class EventHistory(NamedTuple):
-    """`known` is False when the key is absent or unreadable: then the event history begins again."""
+    """The key `events`. `known` is False when the key is absent or unreadable: then the event history begins again."""
 
     events: tuple[Event, ...] = ()
     reported: Reported = Reported()
@@ -213,7 +214,9 @@ def changes(before: Mapping[str, object], after: Mapping[str, object], path: str
     """The paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
     names: list[str] = []
     for key in sorted({*before, *after} - ({"pause"} if not path else set())):
-        old, new, name = before.get(key), after.get(key), f"{path}{key}"
+        old = before.get(key)
+        new = after.get(key)
+        name = f"{path}{key}"
         if old == new:
             continue
         if isinstance(old, Mapping) or isinstance(new, Mapping):
@@ -237,9 +240,11 @@ def trimmed(events: Sequence[Event], most: int = MAX_EVENTS, size: int = MAX_BYT
     minor = sum(event.what in MINOR for event in kept)
     total = sum(sizes)
     while kept and (len(kept) > most or total > size):
-        at = next(place for place, event in enumerate(kept) if event.what in MINOR) if 2 * minor > len(kept) else 0
-        minor, total = minor - (kept[at].what in MINOR), total - sizes[at]
-        del kept[at], sizes[at]
+        is_mostly_minor = 2 * minor > len(kept)
+        index = next(place for place, event in enumerate(kept) if event.what in MINOR) if is_mostly_minor else 0
+        if kept.pop(index).what in MINOR:
+            minor -= 1
+        total -= sizes.pop(index)
     return tuple(kept)
 
 
@@ -248,12 +253,14 @@ def trimmed(events: Sequence[Event], most: int = MAX_EVENTS, size: int = MAX_BYT
 
 def from_mapping(document: Mapping[str, object]) -> Event | None:
     """Reads an event; None if it lacks its time or its kind."""
-    at, what = json_values.text(document.get("at")), json_values.text(document.get("what"))
+    at = json_values.text(document.get("at"))
+    what = json_values.text(document.get("what"))
     if not at or not what:
         return None
-    words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
-    timeline, refused = json_values.timeline(document.get("timeline")), _read_downtime(document.get("refused_s"))
-    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_read_lost_wal(document))._replace(**words)
+    texts: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
+    timeline = json_values.timeline(document.get("timeline"))
+    refused = _read_downtime(document.get("refused_s"))
+    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_read_lost_wal(document))._replace(**texts)
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
     return event._replace(waited=_read_downtime(document.get("waited_s")), **flags)
 
@@ -295,8 +302,8 @@ def to_mapping(event: Event) -> dict[str, object]:
 
 def _read_downtime(value: object) -> WriteDowntime | None:
     spans = value if isinstance(value, list) and len(value) == 2 else [value, value]
-    least, most = (json_values.seconds(each) for each in spans)
-    return None if least is None else WriteDowntime(least, most)
+    min_s, max_s = (json_values.seconds(each) for each in spans)
+    return None if min_s is None else WriteDowntime(min_s, max_s)
 
 
 def _read_lost_wal(document: Mapping[str, object]) -> LostWal | None:

@@ -37,25 +37,34 @@ class Assessment(NamedTuple):
 def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
     """The assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
     written = (leader.lsn if leader else 0) or cluster.status.optime
-    lag = lsns.lag(written, received(member, leader)) if not member.reachable or member.lacks(written) else 0
+    may_be_behind = not member.reachable or member.lacks(written)
+    lag = lsns.lag(written, received(member, leader)) if may_be_behind else 0
     timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
     # In a standby cluster no member is promoted: timelines are the remote primary's.
-    old = member.timeline is not None and member.timeline < timeline and cluster.settings.standby_cluster is None
+    has_own_timelines = cluster.settings.standby_cluster is None
+    on_old_timeline = has_own_timelines and member.timeline is not None and member.timeline < timeline
     if is_foreign(cluster, member.identifier):
-        state, evidence = DataState.FOREIGN, "has data of another cluster, or of another major version"
+        state = DataState.FOREIGN
+        evidence = "has data of another cluster, or of another major version"
     elif member.restored_to:
-        state, evidence = DataState.RESTORED, f"has the data of {member.restored_to}"
-    elif old:
-        state, evidence = DataState.BEHIND, f"is on timeline {member.timeline}, and the cluster on {timeline}"
+        state = DataState.RESTORED
+        evidence = f"has the data of {member.restored_to}"
+    elif on_old_timeline:
+        state = DataState.BEHIND
+        evidence = f"is on timeline {member.timeline}, and the cluster on {timeline}"
     elif not member.reachable:
-        state, evidence = DataState.UNKNOWN, "has not reported its WAL position"
+        state = DataState.UNKNOWN
+        evidence = "has not reported its WAL position"
     elif lost := lost_wal(cluster, member):
-        state, evidence = DataState.STALE, f"lacks {show_bytes(lost)} of WAL that it had confirmed, or still replays it"
+        state = DataState.STALE
+        evidence = f"lacks {show_bytes(lost)} of WAL that it had confirmed, or still replays it"
     elif lag:
-        state, evidence = DataState.BEHIND, f"is {show_bytes(lag)} behind"
+        state = DataState.BEHIND
+        evidence = f"is {show_bytes(lag)} behind"
     else:
-        state, evidence = DataState.CURRENT, ""
-    return Assessment(state, evidence, lag, old)
+        state = DataState.CURRENT
+        evidence = ""
+    return Assessment(state, evidence, lag, on_old_timeline)
 
 
 def is_foreign(cluster: Cluster, identifier: str | None) -> bool:

@@ -33,6 +33,8 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class _Case:
+    """The request that is checked, with all that the checks know about it."""
+
     cluster: Cluster
     request: FailoverRequest
     now: datetime
@@ -98,10 +100,11 @@ def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, Pe
 
 def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
-    held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
-    names = (request.candidate,) if request.candidate else election.eligible(held, members)
+    trial_election = election.of_answers(cluster, statuses, request)
+    members = election.candidates(cluster, statuses)
+    names = (request.candidate,) if request.candidate else election.eligible(trial_election, members)
     found = (
-        (each.name, hazards.of_promotion(cluster, each, held.leader) or hazards.untried(each))
+        (each.name, hazards.of_promotion(cluster, each, trial_election.leader) or hazards.untried(each))
         for each in members
         if each.name in names
     )
@@ -109,19 +112,22 @@ def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, P
 
 
 def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
+    """Yields a rejection if no member could win the election that the request would cause."""
     assume = Assume.NOTHING
     if statuses is None:
-        statuses, assume = {member.name: election.stored_status(member) for member in case.others}, Assume.RETURNS
+        statuses = {member.name: election.stored_status(member) for member in case.others}
+        assume = Assume.RETURNS
     elif final and case.request.switchover:
         statuses = _as_the_leader_hears(case.cluster, statuses)
-    held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
-    held = held if case.patroni_leads else election.after_waiting(held)
-    if not final and held.cluster.leader is None:
-        held = held._replace(promises_over=True)  # the request stays open until then
+    trial_election = election.of_answers(case.cluster, statuses, case.request)
+    members = election.candidates(case.cluster, statuses)
+    trial_election = trial_election if case.patroni_leads else election.after_waiting(trial_election)
+    if not final and trial_election.cluster.leader is None:
+        trial_election = trial_election._replace(promises_over=True)  # the request stays open until then
     elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
         assume = Assume.CATCHES_UP  # Patroni's statuses are live, and it does not wait
-    if not election.eligible(held, members, assume):
-        reasons = election.explain(held, members, assume) or (f"{case.request.candidate} is the leader already",)
+    if not election.eligible(trial_election, members, assume):
+        reasons = election.explain(trial_election, members, assume) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
         yield Rejection(
             412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible", rests_on_answers=True
@@ -152,7 +158,10 @@ def _other_members_hint(case: _Case) -> str:
 
 
 def _against_any_request(case: _Case) -> Iterator[Rejection]:
-    request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
+    """Yields the reasons that apply to a request whether it is scheduled or immediate."""
+    request = case.request
+    paused = case.cluster.settings.pause
+    at = case.request.scheduled_at
     zoneless = request.schedule_lacks_zone or (at is not None and at.tzinfo is None)
     if case.failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
@@ -215,7 +224,9 @@ def _why_stays_asynchronous(case: _Case) -> str | None:
 
 def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
     """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
-    request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
+    request = case.request
+    cluster = case.cluster
+    impossible = f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
         yield Rejection(412, "leader name does not match", _leader_hint(case), f"{request.leader} is not the leader")

@@ -50,25 +50,29 @@ def longest_restart(settings: Settings, start_timeout: float) -> float:
 
 
 def of_server(server: ServerState) -> tuple[str, ...]:
-    """On a standby the sessions that its replay waits for; on a primary the consumers that have something to confirm."""
+    """Returns the clients that would delay a switchover.
+
+    On a standby these are the sessions that its replay waits for. On a primary they are the logical consumers that have
+    changes left to confirm.
+    """
     if server.phase is not Phase.PRIMARY:
         return server.replay_blockers
-    read = (slot for slot in server.slots if slot.active and slot.type == "logical")
+    consumed = (slot for slot in server.slots if slot.active and slot.type == "logical")
     return tuple(
         f"the logical consumer of the slot {slot.name}"
-        for slot in read
+        for slot in consumed
         if (slot.confirmed_flush_lsn or 0) < (server.lsn or 0)
     )
 
 
 def show(clients: Sequence[str]) -> str:
-    """The first few of them."""
+    """Returns the first few clients as a list for a sentence, and how many more there are."""
     more = len(clients) - _NAMED
     return ", ".join(clients[:_NAMED]) + (f" and {more} more" if more > 0 else "")
 
 
 def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[str, ...]:
-    """What becomes of them in a switchover between these members, a sentence each."""
+    """Returns a sentence for each of the two members that would disconnect clients in a switchover between them."""
     lines = []
     if leader is not None and leader.holdups:
         within = show_duration(CONFIRM_WITHIN)

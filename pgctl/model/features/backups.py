@@ -10,7 +10,9 @@ from typing import NamedTuple
 
 from pgctl.model.values import json_values
 
-FULL, INCREMENTAL, RESTORE_TEST = "full", "incremental", "restore test"
+FULL = "full"
+INCREMENTAL = "incremental"
+RESTORE_TEST = "restore test"
 """The kinds of a run."""
 
 PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test", "overdue")

@@ -5,7 +5,8 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import show_bytes, show_duration
 
-IN_PLACE, LIVE = "in place", "live"
+IN_PLACE = "in place"
+LIVE = "live"
 BACK = "back"
 """Requested instead of a method, to roll back to the previous version."""
 
@@ -13,10 +14,11 @@ SLOTS = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
-"""Of a live upgrade's plan. From 2 on `new_primary` claims its data before it acquires the leader lock, and a server
-that follows another version admits clients read-only.
+"""The version of a live upgrade's plan. From 2 on `new_primary` claims its data before it acquires the leader lock, and
+a server that follows another version admits clients read-only.
 """
-AUTOMATIC, FORCED = "automatic", "forced"
+AUTOMATIC = "automatic"
+FORCED = "forced"
 """Kinds of fallback: the lost primary never accepted a write, or an operator gives up those that only it has."""
 
 _LONGEST_REASON = 600
@@ -72,7 +74,7 @@ class UpgradePlan(NamedTuple):
     """
 
     to: int = 0
-    """0: none was ever requested."""
+    """The major version that the cluster moves to; 0 if no upgrade was ever requested."""
     method: str = IN_PLACE
     step: str = Step.ORDERED
     leader: str = ""
@@ -104,6 +106,7 @@ class UpgradePlan(NamedTuple):
 
     @property
     def open(self) -> bool:
+        """Whether an upgrade was requested, and has neither finished nor been given up."""
         return self.to != 0 and self.step not in (Step.DONE, Step.GIVEN_UP)
 
     @property
@@ -134,7 +137,7 @@ class UpgradePlan(NamedTuple):
 
     @property
     def unclaimed(self) -> bool:
-        """Whether that data is known to have accepted no write yet."""
+        """Whether `new_primary` is known to have accepted no write since the handover."""
         return self.handed_over and self.open and self.format >= FORMAT and not self.claimed
 
     @property
@@ -143,12 +146,14 @@ class UpgradePlan(NamedTuple):
         return self.handed_over and self.rollback_step != Step.GIVEN_UP
 
     def is_upgrade_subscriber(self, member: str) -> bool:
-        """Whether this member's server follows one of another version: it is ineligible."""
-        first = self.method == LIVE and self.revocable and self.new_primary == member and self.step != Step.ORDERED
-        return first or (self.keeper != "" and self.keeper == member)
+        """Whether this member's server follows one of another version by logical replication, and so is ineligible."""
+        is_published = self.method == LIVE and self.revocable and self.step != Step.ORDERED
+        follows_old_version = is_published and self.new_primary == member
+        is_kept_for_rollback = self.keeper != "" and self.keeper == member
+        return follows_old_version or is_kept_for_rollback
 
     def is_own_data(self, identifier: str | None, upgraded_from: str) -> bool:
-        """Whether such data is the cluster's, before or after an upgrade; perhaps one that was given up since."""
+        """Whether data with this system identifier is the cluster's, before or after an upgrade, even an abandoned one."""
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
@@ -159,7 +164,7 @@ class UpgradePlan(NamedTuple):
             return False
         if self.revocable:
             return not self.fault and self.old != "" and upgraded_from == self.old
-        return identifier == self.new and leader == self.leader  # who is about to release the leader lock
+        return identifier == self.new and leader == self.leader  # the old leader is about to release the lock
 
     def stops_for_pg_upgrade(self, member: str) -> bool:
         """Whether that member stops its server to upgrade it in place."""
@@ -174,14 +179,14 @@ class UpgradePlan(NamedTuple):
         return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
 
     def reversed(self, step: Step) -> "UpgradePlan":
-        """The plan for the opposite direction. Turning it twice restores the direction."""
+        """Returns the plan with the two versions and the two leaders exchanged, at that step."""
         return self._replace(
             to=self.former, former=self.to, leader=self.new_primary, new_primary=self.leader, old=self.new, new=self.old,
             step=step, fault="", copies=(), copied=(), claimed=False, fallback="",
         )  # fmt: skip
 
     def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
-        """The plan by which the former leader's data is authoritative again: that of a rollback which has handed over."""
+        """Returns the plan that makes the former leader's data authoritative again, as a rollback's handover does."""
         return self.reversed(Step.UPGRADED)._replace(
             rollback_member=self.leader, rollback_step="", format=FORMAT, fallback=kind, fault=why
         )

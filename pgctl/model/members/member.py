@@ -118,7 +118,7 @@ class Tags(NamedTuple):
     """The tags as stored in the member key, custom ones included."""
 
     def excluded(self) -> "Tags":
-        """The tags of a member that takes no part in the cluster for now, whatever is configured."""
+        """Returns tags that keep a member out of elections, replication and load balancing, whatever is configured."""
         off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
         kept = {key: value for key, value in self.published.items() if key not in _DROPPED_WHEN_EXCLUDED}
         return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
@@ -218,7 +218,7 @@ class SettingsCopy(NamedTuple):
 
 
 class BackendCrashes(NamedTuple):
-    """So many `times` a process of a member's primary crashed, the `last` time at these seconds since 1970."""
+    """How many `times` a backend of a member's primary has crashed, and when it did `last`, in seconds since 1970."""
 
     times: int = 0
     last: float = 0.0

@@ -138,7 +138,8 @@ def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mappi
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
     """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
-    size, name = replay.backlog(best.lsn, best.replayed), best.name
+    size = replay.backlog(best.lsn, best.replayed)
+    name = best.name
     if size < replay.STEP or (request.switchover and not best.replay_held):
         return measured(cluster.event_history, EventKind.SWITCHOVER)
     text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."

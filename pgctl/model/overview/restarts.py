@@ -1,4 +1,4 @@
-"""Which pending restarts may be done, and in which order. The command line and the agents judge alike. Pure."""
+"""Decides which pending restarts may be done, and in which order, for the command line and the agents alike. Pure."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
 
 
 def remedy(cluster: Cluster, failure: FailedStart) -> str:
-    """How to take the change back."""
+    """Returns the advice on how to revert the settings with which a server failed to start."""
     stored = _stored_parameters(cluster)
     shared = [each for each in failure.parameters if each.name in stored or not each.new]
     own = [each.name for each in failure.parameters if each not in shared]
@@ -78,7 +78,7 @@ def _former_value(parameter: PendingParameter) -> str:
 
 
 def shell_word(word: str) -> str:
-    """The word for a shell."""
+    """Returns the word quoted for a shell, if it needs quotes."""
     return word if re.fullmatch(r"[\w=,./-]+", word) else "'" + word.replace("'", "'\\''") + "'"
 
 
@@ -86,7 +86,7 @@ def shell_word(word: str) -> str:
 
 
 def limits_to_lower(member: Member | None) -> tuple[str, ...]:
-    """The limits that the member's next restart is to lower."""
+    """Returns the limits, such as max_connections, that the member's next restart would lower."""
     return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _lowers_limit(each))
 
 
@@ -101,20 +101,22 @@ def limits_lowered_by_leader(leader: Member | None) -> tuple[str, ...]:
 
 
 def blocked_limits(member: Member | None) -> tuple[str, ...]:
-    """The lowered limits that the member cannot have yet."""
+    """Returns the limits that a standby cannot lower until it has replayed the same change of its primary."""
     return tuple(each.name for each in (member.pending_restart_reason if member else ()) if each.waits)
 
 
 def is_due(cluster: Cluster, member: Member) -> bool:
-    """Whether a restart is pending that brings something, now or after the leader's."""
-    stuck = bool(blocked_limits(cluster.leader_member)) or member.state == State.RESTORED or member.delayed_by > 0
-    return member.pending_restart and not (stuck and are_all_blocked(member.pending_restart_reason))
+    """Returns whether a restart is pending that would apply a change, now or after the leader's restart."""
+    leader_is_blocked = bool(blocked_limits(cluster.leader_member))
+    replay_is_held = member.state == State.RESTORED or member.delayed_by > 0
+    stays_blocked = (leader_is_blocked or replay_is_held) and are_all_blocked(member.pending_restart_reason)
+    return member.pending_restart and not stays_blocked
 
 
 def without_useless_restart(cluster: Cluster, member: Member) -> Member:
     """Returns the member as people are shown it: a restart is pending only if `restart --pending` would make it."""
-    is_futile = member.pending_restart and not is_due(cluster, member)
-    return member._replace(pending_restart=False, pending_restart_reason=()) if is_futile else member
+    is_useless = member.pending_restart and not is_due(cluster, member)
+    return member._replace(pending_restart=False, pending_restart_reason=()) if is_useless else member
 
 
 def held_by_remote_primary(cluster: Cluster) -> str | None:
@@ -138,9 +140,9 @@ def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
     """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
-    return bool(blocked_limits(cluster.member(name))) and not (
-        cluster.leader_member and may_lower_limits(cluster.leader_member)
-    )
+    leader = cluster.leader_member
+    leader_has_yet_to_restart = leader is not None and may_lower_limits(leader)
+    return bool(blocked_limits(cluster.member(name))) and not leader_has_yet_to_restart
 
 
 # --- whether a member has had its turn ------------------------------------------------------------------------------
@@ -197,10 +199,11 @@ def overlap(some: Collection[tuple[str, str]], others: Collection[tuple[str, str
 
 
 def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
-    """The turns of the members: standbys by name, then the leader.
+    """Returns the order in which the members restart: the standbys by name, and then the leader.
 
-    A limit shrinks on the leader first, so the standbys follow it then. One that has other changes too also goes before it:
-    it needs a raised limit before its primary has it, and shows whether a server starts with the rest.
+    A limit must be lowered on the leader first, so in that case the standbys restart after it. A standby that has other
+    changes too restarts twice, before and after the leader: it needs a raised limit before its primary has it, and its
+    start shows whether a server works with the other changes.
     """
     standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
     leader = [each for each in members if each.name == cluster.leader_name]

@@ -1,4 +1,4 @@
-"""How a major upgrade stands, as far as the DCS shows it. Pure."""
+"""Describes the progress of a major upgrade, as far as the DCS shows it. Pure."""
 
 from pgctl.model.features.upgrade import Step
 from pgctl.model.stored import membership
@@ -14,8 +14,8 @@ def lag(cluster: Cluster) -> int | None:
     """
     if not membership.is_leading(cluster.leader_member):
         return None
-    reached = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps_slot(slot)), default=None)
-    return None if reached is None else lsns.lag(cluster.status.optime, reached)
+    confirmed = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps_slot(slot)), default=None)
+    return None if confirmed is None else lsns.lag(cluster.status.optime, confirmed)
 
 
 def keeper_state(cluster: Cluster) -> str:
@@ -56,5 +56,6 @@ def note(cluster: Cluster) -> str | None:
     what = f"{'Rollback' if plan.returns else 'Upgrade'} to PostgreSQL {plan.to}"
     if plan.fault and plan.revocable:
         return f"{what} is being given up: {plan.fault}"
-    details, end = progress(cluster), ". `pgctl upgrade --cancel` ends it" if plan.revocable else ""
-    return f"{what} under way{f': {details}' if details else ''}{end}"
+    details = progress(cluster)
+    how_to_cancel = ". `pgctl upgrade --cancel` ends it" if plan.revocable else ""
+    return f"{what} under way{f': {details}' if details else ''}{how_to_cancel}"

@@ -72,21 +72,24 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
     own = next((member for member in members if member.name == name), EtcdStatus(name, ""))
-    unreachable, to = [member.name for member in members if member.problem], _minor(installed)
-    older = [member for member in members if member.version and _minor(member.version) < to]
+    unreachable = [member.name for member in members if member.problem]
+    target = _minor(installed)
+    older = [member for member in members if member.version and _minor(member.version) < target]
     problem = ""
     if unreachable:
         problem = f"etcd on {', '.join(unreachable)} is unreachable"
-    elif to < _minor(own.version):
+    elif target < _minor(own.version):
         problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
-    elif apart := [member for member in older if _minor(member.version) < (to[0], to[1] - 1)]:
-        one, version = apart[0].name, apart[0].version
+    elif too_old := [member for member in older if _minor(member.version) < (target[0], target[1] - 1)]:
+        version = too_old[0].version
         major, minor = _minor(version)
-        problem = _CANNOT_FOLLOW.format(version, one, installed, f"{major}.{minor + 1}")
-    elif early := [member for member in older if _numbers(member.version) < _LAST_BEFORE.get(to, ())]:
-        first = ".".join(map(str, _LAST_BEFORE[to]))
-        problem = _CANNOT_FOLLOW.format(early[0].version, early[0].name, installed, f"{first} or a later patch release")
-    elif own in older and to >= _NEEDS_SNAPSHOT and not snapshot:
+        problem = _CANNOT_FOLLOW.format(version, too_old[0].name, installed, f"{major}.{minor + 1}")
+    elif unpatched := [member for member in older if _numbers(member.version) < _LAST_BEFORE.get(target, ())]:
+        first = ".".join(map(str, _LAST_BEFORE[target]))
+        problem = _CANNOT_FOLLOW.format(
+            unpatched[0].version, unpatched[0].name, installed, f"{first} or a later patch release"
+        )
+    elif own in older and target >= _NEEDS_SNAPSHOT and not snapshot:
         problem = (
             f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"
         )
@@ -99,5 +102,6 @@ def _minor(version: str) -> tuple[int, int]:
 
 
 def _numbers(version: str) -> tuple[int, int, int]:
-    major, minor, patch, *_ = (*(int(part) if part.isdigit() else 0 for part in version.split(".")), 0, 0)
+    numbers = [int(part) if part.isdigit() else 0 for part in version.split(".")]
+    major, minor, patch = [*numbers, 0, 0][:3]
     return major, minor, patch

@@ -77,6 +77,7 @@ class ControlData:
 
     @property
     def behind_timeline(self) -> bool:
+        """Whether the last checkpoint is on an earlier timeline than the data."""
         return self.last_timeline > self.checkpoint_timeline
 
 
@@ -329,7 +330,7 @@ class ServerState:
 
     @property
     def queried(self) -> bool:
-        """Whether it has just answered. Otherwise its slots, senders and parameters are old, or empty for want of any."""
+        """Whether it has just answered a query. Otherwise its slots, senders and parameters are old, or were never read."""
         return self.phase in (Phase.PRIMARY, Phase.STANDBY) and not self.problem
 
     def reported(self, positions: Positions) -> bool:

@@ -55,8 +55,9 @@ class Holder(StrEnum):
 
 ID_LIMIT = 2**31 - 1
 """The age at which transaction IDs and multixact IDs wrap around."""
-WARNING_AGE, CRITICAL_AGE = 1_000_000_000, 1_600_000_000
-"""Ages for a warning, and for a problem. The second is the default of vacuum_failsafe_age."""
+WARNING_AGE = 1_000_000_000
+CRITICAL_AGE = 1_600_000_000
+"""From this age on it is a problem. It is the default of vacuum_failsafe_age."""
 
 
 class Wraparound(NamedTuple):

@@ -18,7 +18,8 @@ _USABLE = 0.9
 def too_large(parameters: Mapping[str, object], memory: int) -> Iterator[RejectedParameter]:
     """The parameters of which each alone takes more than a host with `memory` bytes can give; none if that is 0."""
     for name, value in parameters.items():
-        unit, text = _UNITS.get(name.lower(), 0), str(value).strip()
+        unit = _UNITS.get(name.lower(), 0)
+        text = str(value).strip()
         with suppress(ValueError):  # the server names a value that is no size
             if memory and unit and parse_bytes(text) * (1 if text[-1:].isalpha() else unit) > memory * _USABLE:
                 yield RejectedParameter(name, text, f"too large for a host with {show_bytes(memory)} of memory")

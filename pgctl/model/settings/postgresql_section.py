@@ -26,7 +26,7 @@ SHAPES: dict[str, tuple[type, ...]] = {
 
 
 class PostgresqlKey(NamedTuple):
-    """`scope`: L local file only, D in the DCS only, B both (the local one wins)."""
+    """`scope` says where the key may be set: L in the local file, D in the DCS, B in both, where the local one wins."""
 
     name: str
     scope: str
@@ -146,7 +146,8 @@ def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]
     """A section with only the server parameters that `after` adds or changes."""
     changed = {}
     for key in PARAMETERS:
-        old, new = before.get(key), after.get(key)
+        old = before.get(key)
+        new = after.get(key)
         if isinstance(new, Mapping):
             known = old if isinstance(old, Mapping) else {}
             changed[key] = {name: value for name, value in new.items() if value is not None and known.get(name) != value}
@@ -306,7 +307,9 @@ def hba_error(line: str) -> str | None:
         return None
     if words[0] not in _HBA_TYPES:
         return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"
-    method = 3 if words[0] == "local" else 5 if len(words) > 3 and re.match(_HBA_ADDRESS, words[3]) else 4
+    has_mask = len(words) > 3 and re.match(_HBA_ADDRESS, words[3])
+    address_fields = 2 if has_mask else 1
+    method = 3 if words[0] == "local" else 3 + address_fields  # it follows the type, the database and the user
     if len(words) <= method:
         return "has too few fields"
     return None if words[method] in _HBA_METHODS else f"{_quoted(words[method])} is no authentication method"

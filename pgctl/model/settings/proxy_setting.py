@@ -13,7 +13,11 @@ from pgctl.model.settings import poolers, postgresql_section
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_bool
 
-WRITE_PORT, READ_PORT, MEMBER_PORT, HEALTH_PORT, POOLER_PORT = 5000, 5001, 5002, 5003, poolers.PORT
+WRITE_PORT = 5000
+READ_PORT = 5001
+MEMBER_PORT = 5002
+HEALTH_PORT = 5003
+POOLER_PORT = poolers.PORT
 READ_CHECK = "/replica?lag=64MB&lag_time=5s"
 """The health check of the read port. The limit in bytes is for a standby that has just come back with old data."""
 READ_BALANCE = """\
@@ -53,7 +57,8 @@ def read(value: object) -> Proxy:
         raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
     if unknown := postgresql_section.unknown(value, Proxy._fields):
         raise ValueError(f"has an {unknown[0]}")
-    pooler, router_id = parse_bool(str(value.get("pooler") or False)), json_values.integer(value.get("router_id") or 0)
+    pooler = parse_bool(str(value.get("pooler") or False))
+    router_id = json_values.integer(value.get("router_id") or 0)
     if pooler is None:
         raise ValueError("must have true or false as pooler")
     if router_id is None or not 0 <= router_id <= 255:

@@ -197,7 +197,8 @@ def _standby(value: object) -> tuple[StandbyCluster | None, str]:
         try:
             parse_seconds(delay)
         except ValueError as error:
-            why, texts["recovery_min_apply_delay"] = f"has a recovery_min_apply_delay that cannot be read: {error}", None
+            why = f"has a recovery_min_apply_delay that cannot be read: {error}"
+            texts["recovery_min_apply_delay"] = None
     host = section.get("host")
     host = ",".join(map(str, host)) if isinstance(host, list) else None if host in (None, "") else str(host)
     names = postgresql_section.replica_methods(methods)

@@ -468,7 +468,8 @@ def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[st
             rejected.append((row.name, str(error)))
             continue
         if row.minimum is not None and values[row.name] < row.minimum:
-            values[row.name], why = row.minimum, f"must be at least {row.minimum}, not {shown(value)}"
+            values[row.name] = row.minimum
+            why = f"must be at least {row.minimum}, not {shown(value)}"
         if row.kind in MOST and values[row.name] > MOST[row.kind]:
             del values[row.name]
             why = f"must be at most {MOST[row.kind]}, not {shown(value)}"

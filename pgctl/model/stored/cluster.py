@@ -146,7 +146,8 @@ class Cluster(NamedTuple):
 
         An upgrade records the new identifier in its own key first, and in `initialize` later.
         """
-        value, upgrade = self.initialize or "", self.upgrade
+        value = self.initialize or ""
+        upgrade = self.upgrade
         if upgrade.step == Step.UPGRADED and value == upgrade.old:
             value = upgrade.new
         return value if value.isdigit() and len(value) >= 10 else None

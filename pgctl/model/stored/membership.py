@@ -1,4 +1,4 @@
-"""This module says which members a cluster has, and what part each one plays. It judges nothing, and does no I/O."""
+"""Says which members a cluster has, and what part each one plays. Pure."""
 
 from collections.abc import Collection
 

@@ -16,7 +16,8 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
     A null removes its key at any depth, and is not stored even inside a new object (a Patroni member would store it);
     objects merge; all else replaces. A scalar with the same text form as the stored one is left as it is.
     """
-    merged, changed = dict(stored), False
+    merged = dict(stored)
+    changed = False
     for key, value in patch.items():
         known = merged.get(key)
         if value is None:
@@ -26,7 +27,8 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
             merged[key], inner = merge_patch(known, value)
             changed = changed or inner
         elif key not in merged or not same(known, value):
-            merged[key], changed = without_nulls(value), True
+            merged[key] = without_nulls(value)
+            changed = True
     return merged, changed
 
 

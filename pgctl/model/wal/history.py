@@ -87,10 +87,10 @@ def _without_gaps(
     lines: list[HistoryLine], timeline: int, known: Mapping[tuple[int, Lsn], HistoryLine]
 ) -> list[HistoryLine]:
     """Adds a line for each skipped number, because Patroni takes the last line's timeline plus one as the cluster's."""
-    whole: list[HistoryLine] = []
+    complete: list[HistoryLine] = []
     ends = [*(line.timeline for line in lines[1:]), timeline]
     for line, end in zip(lines, ends, strict=False):
-        whole.append(line)
+        complete.append(line)
         skipped = ((number, line.lsn) for number in range(line.timeline + 1, end))
-        whole += [known.get(place) or HistoryLine(*place, SKIPPED_REASON) for place in skipped]
-    return whole
+        complete += [known.get(place) or HistoryLine(*place, SKIPPED_REASON) for place in skipped]
+    return complete

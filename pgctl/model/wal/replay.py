@@ -12,7 +12,8 @@ STEP = 64 * 1024**2
 """Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
 FAR_BEHIND = 2 * STEP
 """A standby with this many bytes of WAL to replay is reported."""
-FAST_REPLAY, SLOW_REPLAY = 100e6, 10e6
+FAST_REPLAY = 100e6
+SLOW_REPLAY = 10e6
 """The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
 GAINS_WITHIN = 10.0
 """Seconds. A standby whose backlog has not become smaller for so long does not catch up."""
@@ -22,13 +23,14 @@ _PART_OF_A_RECORD = 64 * 1024
 """Bytes. Replay stands before a record of which only a part has arrived."""
 
 
-def backlog(reached: Lsn | None, replayed: Lsn | None) -> int:
-    """Bytes that a standby with WAL up to `reached` has yet to replay; 0 where that is not known."""
-    return 0 if reached is None or replayed is None else lag(reached, replayed)
+def backlog(received: Lsn | None, replayed: Lsn | None) -> int:
+    """Returns the bytes of WAL that a standby has received and not replayed yet, or 0 if that is not known."""
+    return 0 if received is None or replayed is None else lag(received, replayed)
 
 
-def backlog_steps(reached: Lsn | None, replayed: Lsn | None) -> int:
-    return backlog(reached, replayed) // STEP
+def backlog_steps(received: Lsn | None, replayed: Lsn | None) -> int:
+    """Returns the backlog in whole `STEP`s, so that a small difference does not decide an election."""
+    return backlog(received, replayed) // STEP
 
 
 def forecast(size: int) -> str:
@@ -49,7 +51,7 @@ class Sample(NamedTuple):
 
 
 class CatchUp(NamedTuple):
-    """This follows a standby's replay by three samples: the last two, and the one with the smallest backlog."""
+    """The progress of a standby's replay, as three samples: the last two, and the one with the smallest backlog."""
 
     best: Sample
     previous: Sample
@@ -67,6 +69,7 @@ class CatchUp(NamedTuple):
 
     @property
     def is_stalled(self) -> bool:
+        """Whether the backlog has stopped shrinking, so that more waiting would not help."""
         return self.latest.at - self.best.at >= GAINS_WITHIN
 
     @property

@@ -64,7 +64,7 @@ def show(history: TimelineHistory) -> str:
 
 
 def with_ordered_switches(history: TimelineHistory) -> TimelineHistory:
-    """The history with no switch point after a later timeline's.
+    """Returns the history with each switch point lowered, if need be, so that none lies after a later timeline's.
 
     A recovery that stops before its target timeline began still lists that as the parent of its own.
     """
@@ -90,8 +90,8 @@ def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
 
     Two servers that were promoted separately can have opened the same timeline number.
     """
-    left = {switch.timeline: switch.lsn for switch in other.switches}
-    return all(left.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
+    others = {switch.timeline: switch.lsn for switch in other.switches}
+    return all(others.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
 
 
 class WalRange(NamedTuple):
@@ -103,26 +103,27 @@ class WalRange(NamedTuple):
 
 
 def diverged_ranges(own: TimelineHistory, other: TimelineHistory) -> tuple[WalRange, ...]:
-    """Returns the stretches of the own history that the other one lacks, whichever timeline is the newer one."""
+    """Returns the WAL of the own history that the other one lacks, whichever timeline is the newer one."""
+    # Each timeline is paired with its end. The newest one has no end yet.
     ours = [*((switch.timeline, switch.lsn) for switch in own.switches), (own.timeline, None)]
     theirs = [*((switch.timeline, switch.lsn) for switch in other.switches), (other.timeline, None)]
     if ours[0][0] != theirs[0][0]:  # the own history file is missing
         fork = fork_point(other, own.timeline)
         return () if fork is None else (WalRange(own.timeline, fork),)
-    parted_at: Lsn | None = None
+    diverged_at: Lsn | None = None
     for (timeline, end), (their_timeline, their_end) in zip(ours, theirs, strict=False):
         if timeline != their_timeline:
             break
         ends = [each for each in (end, their_end) if each is not None]
-        parted_at = min(ends, default=None)
+        diverged_at = min(ends, default=None)
         if end != their_end:
             break
-    stretches = []
+    ranges = []
     for timeline, end in ours:
-        if parted_at is not None and (end is None or end > parted_at):
-            stretches.append(WalRange(timeline, parted_at, end))
-            parted_at = end
-    return tuple(stretches)
+        if diverged_at is not None and (end is None or end > diverged_at):
+            ranges.append(WalRange(timeline, diverged_at, end))
+            diverged_at = end
+    return tuple(ranges)
 
 
 def can_follow(history: TimelineHistory, timeline: int, end: Lsn) -> bool:
