@@ -154,7 +154,7 @@ class Histories:
 
     def _is_rival(self, other: TimelineHistory, line: TimelineHistory) -> bool:
         """Returns whether `other` has WAL of its own to restore, and did not end when `line` took its place."""
-        has_backup = any(catalog.on_line(each.backup, other) for each in self._archive.stored)
+        has_backup = any(catalog.is_in_history(each.backup, other) for each in self._archive.stored)
         if not has_backup or not self.loses_wal(other, line):
             return False
         successor = next(each for each in timelines.lineage(line) if each.timeline > other.timeline)
@@ -191,4 +191,4 @@ class Histories:
 
 def _is_recovery(line: TimelineHistory) -> bool:
     """Returns whether a point-in-time recovery began its last timeline."""
-    return bool(line.switches) and line.switches[-1].reason.startswith(served.AT_TARGET)
+    return bool(line.switches) and line.switches[-1].reason.startswith(served.RECOVERY_STOP_REASONS)

@@ -28,7 +28,7 @@ def missing_histories(archive: Archive, line: TimelineHistory, present: Collecti
 
 def with_options(state: RepositoryState, archive: Archive, line: TimelineHistory) -> RepositoryState:
     """Notes which of pgBackRest's defaults lead away from `line`."""
-    own = [each for each in archive.stored if catalog.on_line(each.backup, line)]
+    own = [each for each in archive.stored if catalog.is_in_history(each.backup, line)]
     return state._replace(
         restore_set=own[-1].backup.label if own and own[-1] != archive.stored[-1] else "",
         restore_timeline=line.timeline if state.highest_timeline > line.timeline else 0,

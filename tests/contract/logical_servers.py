@@ -3,7 +3,7 @@
 from pgctl.postgresql import conninfo, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.sessions import Connect
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, soon
 
 LOGICAL = {**DYNAMIC, "parameters": {"max_connections": 50, "shared_buffers": "16MB", "wal_level": "logical"}}
@@ -15,7 +15,7 @@ def dsn(one: Member, database: str) -> str:
     return conninfo.text({**keywords, "user": "postgres", "password": PASSWORDS["postgres"]})
 
 
-def open_on(one: Member) -> Open:
+def open_on(one: Member) -> Connect:
     return lambda database: connection.local(instance_of(one), "test", soon(), database=database)
 
 

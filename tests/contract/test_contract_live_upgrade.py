@@ -17,7 +17,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
 from pgctl.upgrade.postgresql.handover import Handover
-from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.sessions import Connect
 from tests.contract.logical_servers import LOGICAL, dsn, instance_of, open_on
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon
 from tests.contract.services import wait_for
@@ -78,29 +78,29 @@ def transaction(on: Member, first: int) -> "psycopg2.extensions.connection":
     return session
 
 
-def same(one: Open, other: Open) -> list[str]:
+def same(one: Connect, other: Connect) -> list[str]:
     """The tables that differ."""
     found = []
     for name in DATABASES:
         with one(name) as here, other(name) as there:
             tables = rows.tables(here, soon())
             assert len(tables) >= 5
-            found += [f"{name}: {table.name}" for table in rows.different(here, there, tables, soon())]
+            found += [f"{name}: {table.name}" for table in rows.differing_tables(here, there, tables, soon())]
     return found
 
 
-def confirmed(of: Open) -> None:
+def confirmed(of: Connect) -> None:
     """Waits until the other server has all that was committed by now."""
     until = soon()
     with of("") as conn:
         goal = lsns.parse(conn.row("SELECT pg_current_wal_flush_lsn()", None, until)[0])
-        while (publisher.confirmed(conn, until) or 0) < goal:
+        while (publisher.confirmed_lsn(conn, until) or 0) < goal:
             if CLOCK.now() > until:
                 pytest.fail("the subscriber has not caught up")
             CLOCK.sleep(Seconds(0.002))
 
 
-def move_sequences(one: Open, other: Open) -> None:
+def move_sequences(one: Connect, other: Connect) -> None:
     for name in DATABASES:
         with one(name) as here, other(name) as there:
             carried.carry_sequences({name: here}, {name: there}, soon())
@@ -129,7 +129,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         instance = instance_of(first)
         for _ in range(2):  # as after an agent was killed
             build.build(instance, standby, serving, to, soon(240))
-        begins = build.beginning(instance)
+        begins = build.read_start(instance)
         assert begins.databases == DATABASES
         first.server.start(first.primary_conf(postgresql=LOGICAL), deadline=soon())
         following = open_on(first)
@@ -155,7 +155,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
             Handover(CLOCK, {"postgres": one}, {"shop": other}).compare(soon())
         publisher.unpublish(serving, soon())
         publisher.publish(following, CLOCK, soon())
-        back = publisher.beginning(following, soon())
+        back = publisher.choose_start(following, soon())
         clients = Clients(first, number)
         subscriber.subscribe(serving, partial(dsn, first), back, soon())
         wait_for(lambda: clients.number >= number + 50, what="the clients to write")
@@ -250,7 +250,7 @@ def test_large_tables_have_as_many_rows_but_for_those_that_are_written_meanwhile
                     for statement in written:
                         conn.rows(statement, None, soon())
 
-            return rows.same_number(one, other, wide, CLOCK, caught_up, soon())
+            return rows.same_row_count(one, other, wide, CLOCK, caught_up, soon())
 
         def wait_for_statistics(count: int) -> None:
             """Rows that are reported late would count as written meanwhile."""
@@ -281,9 +281,9 @@ def test_a_cluster_without_any_table_can_be_followed_too(alone: Member) -> None:
     alone.sql("CREATE SCHEMA public")
     serving = open_on(alone)
     publisher.publish(serving, CLOCK, soon())
-    assert publisher.beginning(serving, soon()).databases == ("postgres",)
+    assert publisher.choose_start(serving, soon()).databases == ("postgres",)
     publisher.unpublish(serving, soon())
-    assert publisher.beginning(serving, soon()).databases == ()
+    assert publisher.choose_start(serving, soon()).databases == ()
 
 
 @pytest.mark.slow
@@ -303,9 +303,9 @@ def test_rows_are_compared_whatever_their_columns_are_called(alone: Member) -> N
     alone.sql("CREATE DATABASE copy TEMPLATE postgres")
     with open_on(alone)("") as one, open_on(alone)("copy") as other:
         one.rows("UPDATE public.named SET other = 2; REFRESH MATERIALIZED VIEW public.shown", None, soon())
-        differing = rows.different(one, other, rows.tables(one, soon()), soon())
+        differing = rows.differing_tables(one, other, rows.tables(one, soon()), soon())
         other.rows("UPDATE public.named SET other = 2", None, soon())
-        carried.early({"postgres": one}, {"postgres": other}, soon())
+        carried.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
         shown = other.rows("SELECT other FROM public.shown", None, soon())
     assert ([table.name for table in differing], shown) == (["public.named"], [(2,)])
 
@@ -316,7 +316,7 @@ def test_the_password_of_a_role_with_a_percent_sign_is_carried_over(alone: Membe
         alone.sql("""CREATE ROLE "app@%" PASSWORD 'new'""")
         beta.bootstrap().sql("""CREATE ROLE "app@%" PASSWORD 'old'""")
         with open_on(alone)("") as one, open_on(beta)("") as other:
-            carried.early({"postgres": one}, {"postgres": other}, soon())
+            carried.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
             assert other.rows(stored, None, soon()) == one.rows(stored, None, soon())
 
 
@@ -325,7 +325,7 @@ def test_only_tables_with_a_replica_identity_are_published_and_a_copy_keeps_no_o
     serving, names = open_on(alone), "SELECT relname FROM pg_class WHERE relname IN ('plain', 'staging') ORDER BY 1"
     publisher.publish(serving, CLOCK, soon())
     alone.sql("CREATE TABLE public.staging AS SELECT 1 AS n; UPDATE public.staging SET n = 2")
-    begins = publisher.beginning(serving, soon())
+    begins = publisher.choose_start(serving, soon())
     publisher.drop_unpublished(serving, begins, soon())
     assert alone.sql(names) == [("plain",)]
     publisher.unpublish(serving, soon())

@@ -222,7 +222,7 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
     """It would go on by itself, and link files of a server that runs again."""
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    work = place.work_of(Path(old.section.data_dir))
+    work = place.work_dir(Path(old.section.data_dir))
     child = os.fork()
     if child == 0:
         os.setsid()

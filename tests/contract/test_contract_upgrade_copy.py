@@ -43,7 +43,7 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
 ) -> None:
     """Also where its pg_wal lies elsewhere. A copy that fails leaves nothing, and one that is not needed is removed."""
     data = Path(old.section.data_dir)
-    work = place.work_of(data)
+    work = place.work_dir(data)
     stop_fast(old)
     (data / "pg_wal").rename(data.parent / "wal")
     (data / "pg_wal").symlink_to(data.parent / "wal")

@@ -105,7 +105,7 @@ def pair(tmp_path: Path, bin_dir: Path, to: int) -> Iterator[tuple[Member, Membe
         build.build(instance, standby, serving, to, soon(240))
         run(old, "COMMIT PREPARED 'early'")
         first.server.start(first.primary_conf(postgresql=CONF), deadline=soon())
-        subscriber.subscribe(open_on(first), partial(dsn, old), build.beginning(instance), soon())
+        subscriber.subscribe(open_on(first), partial(dsn, old), build.read_start(instance), soon())
         yield old, first
 
 
@@ -122,10 +122,10 @@ def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pai
         if first is old:
             publisher.unpublish(open_on(old), soon())
             publisher.publish(open_on(new), CLOCK, soon())
-            begins = publisher.beginning(open_on(new), soon())
+            begins = publisher.choose_start(open_on(new), soon())
             instance = Instance(old.section, "test", old.name, CLOCK, {})
-            found = definitions.of_all(sessions.each(open_on(new), soon()), soon())
-            build.remember_definitions(instance, found)
+            found = definitions.of_all(sessions.in_each_database(open_on(new), soon()), soon())
+            build.record_schema(instance, found)
             subscriber.subscribe(open_on(old), partial(dsn, new), begins, soon())
         rows = [f"INSERT INTO public.item VALUES ({number * 100 + n})" for n in range(10)]
         refresh = [f"REFRESH MATERIALIZED VIEW public.{name}" for name in ("items", "later")]

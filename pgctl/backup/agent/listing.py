@@ -31,7 +31,7 @@ def _goal(services: SharedServices, to: datetime) -> Goal:
     cluster = services.published_state.last_cluster
     assert cluster is not None, "the request was checked"
     view = with_reading(services.published_state.last_view, cluster)
-    return Goal(to, catalog.present_line(cluster), served.known(cluster), served.archiver(view))
+    return Goal(to, catalog.current_history(cluster), served.served_timelines(cluster), served.leader_upstream(view))
 
 
 def check_archive(services: SharedServices, command: Command[Target]) -> ArchiveCheck:

@@ -98,7 +98,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     failed = f"{member.name} did not list its backups"
     found = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failed)
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
-    present = backup_lists.present_line(cluster)
+    present = backup_lists.current_history(cluster)
     line = found.line or present
     backup, now = backup_lists.choose(own, to, line), context.clock.wall()
     if backup is None:

@@ -79,17 +79,22 @@ def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
         if fetcher.command and fetcher.history(backlog.timeline) is not None:
             lacking = _lacking(fetcher, held)
             reaches = len(lacking) < len(held) or not backlog.before or _has(fetcher, backlog.before)
-            left, before = [name for name in lacking if not _replace(fetcher, name)], "" if reaches else backlog.before
+            left = [name for name in lacking if not _replace(fetcher, name)]
+            before = "" if reaches else backlog.before
         elif backlog.missing or first:
-            left, before = [name for name in held if not _offer(instance, name)], backlog.before
+            left = [name for name in held if not _offer(instance, name)]
+            before = backlog.before
         else:
             refused = [name for name in held if not _offer(instance, name)]
-            left, before = [name for at, name in enumerate(refused) if name != held[at]], ""
+            left = [name for at, name in enumerate(refused) if name != held[at]]
+            before = ""
     if not archive_command(instance):  # an archive_library, which only the archiver can call
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
     missing = left[-1] if left else before
     if missing and not first and _backed_up_after(instance, missing):
-        left, before, missing = [], "", ""
+        left = []
+        before = ""
+        missing = ""
     for name in set(held) - set(left):
         _done(instance, name)
     return Backlog(backlog.timeline, tuple(left), before, "" if first else missing)
@@ -104,7 +109,8 @@ def _lacking(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
             in_a_row += 1
             _done(fetcher.instance, name)
         else:
-            lacking, in_a_row = [name, *lacking], 0
+            lacking = [name, *lacking]
+            in_a_row = 0
     return lacking
 
 
@@ -125,7 +131,8 @@ def _replace(fetcher: Fetcher, name: str) -> bool:
 
 def _offer(instance: Instance, name: str) -> bool:
     """Whether archive_command accepts the file. Without such a command the file is left to the archiver."""
-    command, ready = archive_command(instance), status_file(instance, name, "ready")
+    command = archive_command(instance)
+    ready = status_file(instance, name, "ready")
     files.write(ready, "")  # asynchronous programs archive the files that have this mark, whichever they are given
     if not command:
         return True

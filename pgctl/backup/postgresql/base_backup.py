@@ -137,7 +137,7 @@ def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup], source:
             local = timeline_history.local_if_readable(instance, timeline)
             return local if timeline == 1 or (local and local.switches) or not fetcher.command else fetcher.history(timeline)
 
-        line = served.line_at(goal._replace(present=present), _own(instance, backups), history_of)
+        line = served.history_at_target(goal._replace(present=present), _own(instance, backups), history_of)
     if line is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
     return line

@@ -65,7 +65,7 @@ def run(
     may_follow: Callable[[int], bool],
     reconfigure: Callable[[ServerConfig], None],
 ) -> str:
-    """Returns sentences on what was replayed and what was left. Raises ServerError.
+    """Replays the later WAL. Returns sentences on what was replayed and what was left. Raises ServerError.
 
     `conf` has no upstream. `reconfigure` has the running server use a configuration with another restore_command.
     """
@@ -75,32 +75,32 @@ def run(
     if own is None or before.lsn is None:
         raise ServerError("the position of the server is not known")
     instance.progress("asking the backup repository for WAL")
-    listings, left = _list_all(instance, ordinals, lambda timeline: timeline > own.timeline and may_follow(timeline))
+    listings, omissions = _list_all(instance, ordinals, lambda timeline: timeline > own.timeline and may_follow(timeline))
     later = list(dict.fromkeys(line for listing in listings for line in listing.later))
     archived = reduce(or_, (listing.files for listing in listings), WalFiles())
-    way = continuation.find(Wal(own, segments.size(instance)), before.lsn, later, archived)
+    to_replay = continuation.find(Wal(own, segments.size(instance)), before.lsn, later, archived)
     after = before
-    if way.files:
+    if to_replay.files:
         try:
             reconfigure(replace(conf, restore_command=_RESTORE_COMMAND, recovery_min_apply_delay="0"))
-            left += _replay(instance, way, [listing.tool for listing in listings])
+            omissions += _replay(instance, to_replay, [listing.tool for listing in listings])
             after = server.positions(SILENT_AFTER)
         finally:
             shutil.rmtree(instance.data_dir / _OFFERED, ignore_errors=True)
             reconfigure(conf)
-    left += way.left
-    for sentence in left:
+    omissions += to_replay.left
+    for sentence in omissions:
         log.warning("%s", sentence)
-    return _describe(before, after, left)
+    return _describe(before, after, omissions)
 
 
-def _describe(before: Positions, after: Positions, left: list[str]) -> str:
+def _describe(before: Positions, after: Positions, omissions: list[str]) -> str:
     gained = lsns.lag(after.lsn or Lsn(0), before.lsn or Lsn(0))
     if not gained:
-        return " ".join(left) or "The backup repository has no later WAL."
+        return " ".join(omissions) or "The backup repository has no later WAL."
     last_commit = json_values.timestamp(after.replay_timestamp)[0]
     until = "" if last_commit is None else f", up to a commit of {show_moment(last_commit)}"
-    rest = " ".join(left) or "Nothing was left there."
+    rest = " ".join(omissions) or "Nothing was left there."
     return f"{show_bytes(gained)} of WAL were replayed from the backup repository{until}. {rest}"
 
 
@@ -122,7 +122,7 @@ def _list_all(
 
 
 def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
-    """A repository that has answered a small question gets more time for the listings. Raises ServerError."""
+    """Lists one repository. It gets more time for that once it has answered a small request. Raises ServerError."""
     tool = PgBackRest.of(instance, ordinal)
     inventory.read_top(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
     archive = tool.read_current()
@@ -131,28 +131,33 @@ def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool])
     return _Listing(tool, archived, tuple(contents.read_history(tool.ask, archive, name) for name in names))
 
 
-def _replay(instance: Instance, way: Continuation, tools: list[PgBackRest]) -> list[str]:
+def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]) -> list[str]:
     """Fetches each file while the server replays the one before. Returns a sentence if one cannot be had."""
     offered = (instance.data_dir / _OFFERED).absolute()
     incoming = offered / "incoming"
-    left = []
+    omissions = []
     with files.writing(offered), connection.local(instance, "promotion", instance.after(SILENT_AFTER)) as conn:
         incoming.mkdir(mode=0o700, parents=True, exist_ok=True)
         conn.row("SELECT pg_wal_replay_resume()", None, instance.after(SILENT_AFTER))
-        for number, name in enumerate(way.files, 1):
-            instance.progress(f"replaying segment {number} of {len(way.files)} from the backup repository")
+        for number, name in enumerate(to_replay.files, 1):
+            instance.progress(f"replaying segment {number} of {len(to_replay.files)} from the backup repository")
             if (error := _fetch_from_any(tools, incoming / name)) is not None:
-                left.append(f"The WAL from {name} to {way.files[-1]} was left, because it could not be fetched: {error}.")
+                omissions.append(
+                    f"The WAL from {name} to {to_replay.files[-1]} was left, because it could not be fetched: {error}."
+                )
                 break
-            _write_histories(instance, way.wal.line, int(name[:8], 16))
+            _write_histories(instance, to_replay.wal.line, int(name[:8], 16))
             segment = (incoming / name).rename(offered / name.removesuffix(".partial"))
-            _await_server(instance, conn, segment, Lsn((way.wal.number(name) + 1) * way.wal.size))
+            _await_server(instance, conn, segment, Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.size))
         _await_server(instance, conn)
-    return left
+    return omissions
 
 
 def _fetch_from_any(tools: list[PgBackRest], path: Path) -> ServerError | None:
-    """Returns the last error if all fail. One that fails goes to the end of the list, so that it is not awaited again."""
+    """Fetches a file from the first repository that has it. Returns the last error if all fail.
+
+    One that fails goes to the end of the list, so that it is not awaited again.
+    """
     failure = None
     for _ in range(len(tools)):
         try:
@@ -201,8 +206,9 @@ def _await_server(instance: Instance, conn: Connection, segment: Path | None = N
     replayed = 0
     deadline = instance.after(_STALLED_AFTER)
     while segment is None or segment.exists():
-        position, sleeps = conn.row(_REPLAY, None, instance.after(_STALLED_AFTER))
-        if sleeps if segment is None else position >= end:
+        position, waits_for_wal = conn.row(_REPLAY, None, instance.after(_STALLED_AFTER))
+        is_done = waits_for_wal if segment is None else position >= end
+        if is_done:
             return
         if instance.cancelled():
             raise ServerError("the job was cancelled")
@@ -211,7 +217,7 @@ def _await_server(instance: Instance, conn: Connection, segment: Path | None = N
             deadline = instance.after(_STALLED_AFTER)
         elif instance.clock.now() >= deadline:
             raise ServerError(f"the replay stands still at {lsns.show(position)}", hint="Read the server log.")
-        if sleeps:
+        if waits_for_wal:
             promote.wake(promote.startup_processes(postmasters.find(instance)))
         for client in holdups.end_replay_blockers(conn, instance.after(_STALLED_AFTER)):
             log.warning("disconnected %s: it held up the promotion", client)

@@ -132,7 +132,8 @@ class Forwarding:
             begin = complete[0] if self._newest is None else self._newest + 1
             self._queue += map(self._wal.name, range(begin, complete[-1] + 1))
             self._newest = complete[-1]
-        queue, self._queue = self._queue, []
+        queue = self._queue
+        self._queue = []
         for done, name in enumerate(queue):
             yield len(queue) - done
             with files.writing(self._place):

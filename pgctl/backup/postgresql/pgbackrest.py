@@ -247,8 +247,10 @@ class PgBackRest:
 
     def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()) -> None:
         """Runs a command that logs in to the server, as the agent does."""
-        instance, role = self.instance, self.instance.section.superuser
-        host, port = connection.local_host(instance, socket=instance.options.use_unix_socket), listening.read(instance).port
+        instance = self.instance
+        role = self.instance.section.superuser
+        host = connection.local_host(instance, socket=instance.options.use_unix_socket)
+        port = listening.read(instance).port
         more = {f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"}
         more |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
         more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir), superuser=True)
@@ -290,7 +292,8 @@ class PgBackRest:
 
     def _failure(self, lines: Sequence[str]) -> ServerError:
         """Of a full directory pgBackRest reports only an unrelated errno, or that WAL was not archived in time."""
-        error, place = contents.failure([self.repository.scrubbed(line) for line in lines]), self.repository.location
+        error = contents.failure([self.repository.scrubbed(line) for line in lines])
+        place = self.repository.location
         with suppress(OSError):
             unwritten = self.repository.is_directory and re.search("unable to write|was not archived", error.detail)
             if unwritten and (free := shutil.disk_usage(place).free) < _FULL_BELOW:

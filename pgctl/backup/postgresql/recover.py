@@ -54,16 +54,16 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
         measured = script.measuring(disk_space.guarded_in_place(instance), staged, wanted.backup.size)
         both_fit = _has_room_for_both(data_dir, wanted.backup)
 
-        def look() -> bool:
+        def free_space_and_poll() -> bool:
             if not both_fit and any(staged.iterdir()):
-                _remove_former(staged, reason, permission)
+                _remove_replaced_data(staged, reason, permission)
             return measured.cancelled()
 
         what = f"the restore of the backup {wanted.backup.label}"
         for command in wanted.source.restore(wanted.backup, staged):
-            script.run_command(replace(instance, cancelled=look), what, command, {}, wanted.explain)
-        _make_ready(instance, wanted, staged)
-        _remove_former(staged, reason, permission)
+            script.run_command(replace(instance, cancelled=free_space_and_poll), what, command, {}, wanted.explain)
+        _prepare_for_recovery(instance, wanted, staged)
+        _remove_replaced_data(staged, reason, permission)
         staging.finish(staged)
         files.remove_if_there(data_dir / "standby.signal")
 
@@ -83,30 +83,31 @@ def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
     return room is not None and backup.size > 0 and room.free - clone_plan.reserve(room.total) > 1.1 * backup.size
 
 
-def _remove_former(staged: Path, reason: str, permission: Permission | None) -> None:
+def _remove_replaced_data(staged: Path, reason: str, permission: Permission | None) -> None:
     """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
     if {path.name for path in staged.parent.iterdir()} - {staged.name, data_removal.WAL_LINK, *data_removal.KEPT}:
         tablespaces.remove(staged.parent, permission)
         data_removal.remove(staged.parent, reason, permission, keep=staged.name)
 
 
-def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
+def _prepare_for_recovery(instance: Instance, wanted: Restore, staged: Path) -> None:
     """Prepares the restored files for recovery, before they become the data directory. Raises ServerError, OSError."""
     if not (staged / files.PG_CONTROL).is_file():
         raise ServerError(f"the backup {wanted.backup.label} holds no data directory")
     data_dir = instance.data_dir
-    commands = _commands(staged, data_dir)
+    commands = _take_recovery_commands(staged, data_dir)
     if wanted.source.restore_command:
         commands = {"restore_command": wanted.source.restore_command}
     if not commands.get("restore_command"):
         commands["restore_command"] = wanted.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)
-    stop, timeline = wanted.wal.stop, wanted.wal.timeline
-    line = TimelineHistory(timeline, tuple(switch for switch in wanted.line.switches if switch.timeline < timeline))
-    target = {"recovery_target_lsn": lsns.show(stop)} if stop else {"recovery_target": "immediate"}
-    target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(line.timeline)}
-    if line.switches:  # PostgreSQL reads it here if the archive lacks it
-        files.write(staged / "pg_wal" / continuity.history_name(line.timeline), timelines.show(line))
+    stop_lsn = wanted.wal.stop
+    timeline = wanted.wal.timeline
+    history = TimelineHistory(timeline, tuple(switch for switch in wanted.line.switches if switch.timeline < timeline))
+    target = {"recovery_target_lsn": lsns.show(stop_lsn)} if stop_lsn else {"recovery_target": "immediate"}
+    target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(history.timeline)}
+    if history.switches:  # PostgreSQL reads it here if the archive lacks it
+        files.write(staged / "pg_wal" / continuity.history_name(history.timeline), timelines.show(history))
     recovery_target.write(staged, wanted.to, commands | target)
     for mark in (files.unfinished(staged), staged / "recovery.signal"):
         files.write(mark, "")
@@ -120,17 +121,21 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
 
     Returns the databases that are invalid there. Raises ServerError, for example if the archive lacks WAL.
     """
-    recovery, signal = recovery_target.recovery(instance.data_dir), instance.data_dir / "recovery.signal"
-    line, control = recovery.get("recovery_target_timeline", ""), controldata.read(instance)
+    recovery = recovery_target.recovery(instance.data_dir)
+    signal = instance.data_dir / "recovery.signal"
+    target_timeline = recovery.get("recovery_target_timeline", "")
+    control = controldata.read(instance)
     # Only the end of the recovery begins a timeline. The signal is also gone after a start as a standby.
-    short = line.isdigit() and control is not None and control.checkpoint_timeline <= int(line)
+    is_short_of_target = (
+        target_timeline.isdigit() and control is not None and control.checkpoint_timeline <= int(target_timeline)
+    )
     invalid: set[str] = set()
 
     def at_target(host: str) -> None:
         invalid.update(invalid_databases(instance, host))
-        _keep_passwords(instance, host)
+        _set_current_passwords(instance, host)
 
-    if short or signal.exists():
+    if is_short_of_target or signal.exists():
         files.write(signal, "")
         files.remove_if_there(instance.data_dir / "standby.signal")
         extra = ("--archive_mode=off", *outside_links.NO_WORKERS, *extra)
@@ -138,8 +143,8 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
     return invalid
 
 
-def _keep_passwords(instance: Instance, host: str) -> None:
-    """The agents' roles get today's passwords: after a target before their last change no agent could log in."""
+def _set_current_passwords(instance: Instance, host: str) -> None:
+    """Gives the agents' roles today's passwords. After a target before their last change, no agent could log in."""
     until = instance.after(_ASK_WITHIN)
     try:
         with connection.local(instance, "recovery", until, host=host) as conn:
@@ -150,7 +155,7 @@ def _keep_passwords(instance: Instance, host: str) -> None:
 
 
 def invalid_databases(instance: Instance, host: str = "") -> set[str]:
-    """Those whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
+    """Returns the databases whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
     until = instance.after(_ASK_WITHIN)
     with suppress(ServerError), connection.local(instance, "recovery", until, host=host) as conn:
         return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, until)}
@@ -166,7 +171,7 @@ def require_valid(invalid: set[str], to: datetime) -> None:
         )
 
 
-def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
+def _take_recovery_commands(staged: Path, data_dir: Path) -> dict[str, str]:
     """Takes the restore's recovery settings out of postgresql.auto.conf, where they would override ours.
 
     Returns the commands among them, with the final path of the data.

@@ -38,15 +38,15 @@ def check(data_dir: Path) -> None:
 
 def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: int) -> None:
     """Recovers beside the running server. The second server listens nowhere, and uses little memory. Raises ServerError."""
-    other = _beside(instance)
-    apart = (f"--data_directory={other.data_dir}", "--shared_buffers=32MB")
-    _clear(instance)
+    second = _second_instance(instance)
+    own_settings = (f"--data_directory={second.data_dir}", "--shared_buffers=32MB")
+    _remove_second_instance(instance)
     try:
-        recover.restore(other, wanted, "it is made again", permission=None)
-        invalid = recover.replay(other, conf, timeline, apart)
+        recover.restore(second, wanted, "it is made again", permission=None)
+        invalid = recover.replay(second, conf, timeline, own_settings)
         recover.require_valid(invalid and invalid - recover.invalid_databases(instance), wanted.to)
     except ServerError:
-        _clear(instance)
+        _remove_second_instance(instance)
         raise
 
 
@@ -56,7 +56,7 @@ def settle(instance: Instance) -> None:
     It kills the second server, whose data the next attempt removes. If the crash interrupted the exchange, it puts the old
     data back, which are still complete. It also removes an unfinished restore from the data directory.
     """
-    _end(instance)
+    _kill_second_server(instance)
     data_dir = instance.data_dir
     replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
     if replaced and not (data_dir / files.PG_CONTROL).exists():
@@ -68,15 +68,15 @@ def settle(instance: Instance) -> None:
             recover.settle_staged(data_dir)
 
 
-def _end(instance: Instance) -> None:
-    other = _beside(instance)
-    postmasters.kill_tree(other, postmasters.find(other))
+def _kill_second_server(instance: Instance) -> None:
+    second = _second_instance(instance)
+    postmasters.kill_tree(second, postmasters.find(second))
 
 
-def _clear(instance: Instance) -> None:
+def _remove_second_instance(instance: Instance) -> None:
     """Removes what an interrupted attempt left. Raises ServerError."""
-    _end(instance)
-    if (place := _beside(instance).data_dir).is_dir():
+    _kill_second_server(instance)
+    if (place := _second_instance(instance).data_dir).is_dir():
         files.remove_if_there(place / files.PG_CONTROL)
         data_removal.remove_remains(place, "the restore beside the data was cut short")
 
@@ -95,7 +95,7 @@ def move_in(instance: Instance) -> None:
     """Moves the recovered data into the empty data directory, ready to start as a primary. Raises ServerError."""
     staged = instance.data_dir / _STAGED
     with files.writing(instance.data_dir):
-        _beside(instance).data_dir.rename(staged)
+        _second_instance(instance).data_dir.rename(staged)
         files.remove_if_there(files.unfinished(staged))
         recovery_target.forget(staged)
         staging.finish(staged)
@@ -105,6 +105,6 @@ def move_in(instance: Instance) -> None:
     archive.archive_own_timeline(instance, controldata.read(instance), goes_on=True)
 
 
-def _beside(instance: Instance) -> Instance:
-    """The same server with its data in another directory."""
+def _second_instance(instance: Instance) -> Instance:
+    """Returns the same instance with its data in the second directory."""
     return instance.at(files.beside(instance.data_dir, "recovered"))

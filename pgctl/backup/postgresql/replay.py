@@ -42,12 +42,12 @@ from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 log = logging.getLogger(__name__)
 
-_WITHIN = 60.0
+_TIMEOUT = 60.0
 _KEYS_WITHIN = 15.0
 """Seconds that a new member waits for the repository's keys, which its agent has asked for."""
 _HOLE_CLOSES_WITHIN = 30.0
-_LIST_AGAIN = Seconds(3)
-_AGAIN = Seconds(0.2)
+_LISTING_INTERVAL = Seconds(3)
+_POLL_INTERVAL = Seconds(0.2)
 _GB = 1024**3
 _TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
 
@@ -60,23 +60,25 @@ class NewTablespace(ServerError):
     """The cluster has a tablespace that the backup lacks. Its WAL would make the test write into the real one."""
 
 
-def _newest(found: Contents) -> tuple[Backup, str]:
-    """The last backup, and the last segment. Raises ServerError unless the WAL between them is complete."""
-    current = found.restorable.current
+def _last_backup_and_segment(listing: Contents) -> tuple[Backup, str]:
+    """Returns the last backup and the last segment. Raises ServerError unless the WAL between them is complete."""
+    current = listing.restorable.current
     if current is None:
-        holes = found.restorable.holes
+        holes = listing.restorable.holes
         raise ServerError(f"the archive lacks WAL {holes[-1]}" if holes else "the repository has no backup of these data")
     return current.backups[-1], current.last
 
 
 def _replay(
-    tool: PgBackRest, place: Instance, found: Contents, settings: Mapping[str, str], prefix: Sequence[str] = ()
+    tool: PgBackRest, restored: Instance, listing: Contents, settings: Mapping[str, str], prefix: Sequence[str] = ()
 ) -> bool:
-    """Recovers the data in `place` into the last archived segment. Returns whether the server runs afterwards."""
-    (backup, last), scratch = _newest(found), tool.scratch
-    target, timeline = found.start_of(last), int(last[:8], 16)
-    own = {
-        **start.managed_parameters(place, ServerConfig(standby=True)),
+    """Recovers the data in `restored` into the last archived segment. Returns whether the server runs afterwards."""
+    (backup, last) = _last_backup_and_segment(listing)
+    scratch = tool.scratch
+    target = listing.start_of(last)
+    timeline = int(last[:8], 16)
+    parameters = {
+        **start.managed_parameters(restored, ServerConfig(standby=True)),
         "config_file": str(scratch / "postgresql.conf"),
         "hba_file": str(scratch / "pg_hba.conf"),
         "listen_addresses": "",
@@ -97,33 +99,41 @@ def _replay(
         **({"recovery_target_lsn": lsns.show(Lsn(target))} if target > backup.end_lsn else {"recovery_target": "immediate"}),
         **settings,
     }
-    if libraries := place.options.parameters.get("shared_preload_libraries"):  # they may have WAL records of their own
-        own["shared_preload_libraries"] = str(libraries)
+    if libraries := restored.options.parameters.get("shared_preload_libraries"):  # they may have WAL records of their own
+        parameters["shared_preload_libraries"] = str(libraries)
     files.write(scratch / "postgresql.conf", "")
     files.write(scratch / "pg_hba.conf", "local all all trust\n")
-    files.write(place.data_dir / "recovery.signal", "")
-    words = [*prefix, place.program("postgres"), "-D", str(place.data_dir), *(f"--{k}={v}" for k, v in own.items())]
-    place.progress("replaying WAL")
-    environment = run.with_c_locale(start.server_environment(place))
-    pid = run.detach(words, scratch / "server.log", clock=place.clock, environment=environment, until=place.after(_WITHIN))
-    return start.ready(place, pid, None, Instant(math.inf), lambda: _report_segment(place))
+    files.write(restored.data_dir / "recovery.signal", "")
+    command = [
+        *prefix,
+        restored.program("postgres"),
+        "-D",
+        str(restored.data_dir),
+        *(f"--{k}={v}" for k, v in parameters.items()),
+    ]
+    restored.progress("replaying WAL")
+    environment = run.with_c_locale(start.server_environment(restored))
+    pid = run.detach(
+        command, scratch / "server.log", clock=restored.clock, environment=environment, until=restored.after(_TIMEOUT)
+    )
+    return start.ready(restored, pid, None, Instant(math.inf), lambda: _report_segment(restored))
 
 
-def _report_segment(place: Instance) -> None:
-    """A long replay must show progress, or it counts as stuck. The title of the startup process names its segment."""
-    for title in postmasters.titles(postmasters.find(place)).values():
+def _report_segment(restored: Instance) -> None:
+    """Reports the segment that the title of the startup process names. A replay without progress would count as stuck."""
+    for title in postmasters.titles(postmasters.find(restored)).values():
         if segment := re.search(r": startup .*\b([0-9A-F]{24})\b", title):
-            place.progress(f"replaying WAL: {segment[1]}")
+            restored.progress(f"replaying WAL: {segment[1]}")
 
 
-def _failure(tool: PgBackRest) -> ServerError:
+def _recovery_error(tool: PgBackRest) -> ServerError:
     logged = tool.repository.scrubbed(files.read_text(tool.scratch / "server.log") or "")
     return ServerError("the restored server did not recover", detail=quoting.of_program(logged.splitlines()))
 
 
-def _stop(place: Instance) -> None:
+def _stop(restored: Instance) -> None:
     """Stops at once, also after a cancellation. Unlike a kill, that leaves no shared memory behind."""
-    postmasters.stop(replace(place, cancelled=run.never), StopMode.IMMEDIATE, place.after(_WITHIN))
+    postmasters.stop(replace(restored, cancelled=run.never), StopMode.IMMEDIATE, restored.after(_TIMEOUT))
 
 
 def clear(tool: PgBackRest) -> None:
@@ -135,15 +145,16 @@ def clear(tool: PgBackRest) -> None:
 # --- the restore test ----------------------------------------------------------------------------------------------------
 
 
-def test(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> Backup:
+def test(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> Backup:
     """Restores the last backup until it accepts writes, and opens each database. The caller calls `clear` afterwards.
 
-    `line` gives the cluster's present history. Raises ServerError.
+    `read_history` gives the cluster's present history. Raises ServerError.
     """
-    instance, data = tool.instance, tool.scratch / "data"
-    found = read_once_holes_close(tool, _line_of_rebuild(tool, line))
-    backup, last = _newest(found)
-    if found.archive.of(backup).bad_pages:
+    instance = tool.instance
+    data = tool.scratch / "data"
+    listing = read_once_holes_close(tool, _await_restorable_history(tool, read_history))
+    backup, last = _last_backup_and_segment(listing)
+    if listing.archive.of(backup).bad_pages:
         raise ServerError(
             f"the backup {backup.label} has pages with wrong checksums", detail="the primary's data is damaged"
         )
@@ -152,7 +163,7 @@ def test(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> Backup:
     reserve = min(total // 10, 5 * _GB)
     if free < (needed := backup.size + min(backup.size, _GB) + reserve):
         raise Declined(f"it needs {show_bytes(needed)} of disk space, and {show_bytes(free)} are free")
-    _await_position(instance, max(found.start_of(last), backup.end_lsn))
+    _await_position(instance, max(listing.start_of(last), backup.end_lsn))
     tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
 
     def cancelled() -> bool:
@@ -160,37 +171,38 @@ def test(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> Backup:
             raise Declined("the disk was about to fill")
         return instance.cancelled()
 
-    tool, low = replace(tool, instance=replace(instance, cancelled=cancelled)), pgbackrest.low_priority(instance)
-    tool.restore(backup.label, data, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low)
+    tool = replace(tool, instance=replace(instance, cancelled=cancelled))
+    low_priority = pgbackrest.low_priority(instance)
+    tool.restore(backup.label, data, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low_priority)
     if tablespaces - set(os.listdir(data / "pg_tblspc")):
         raise NewTablespace("a tablespace is newer than the last backup")
     files.write(data / "postgresql.auto.conf", "")
-    place = tool.instance.at(data)
-    if not _replay(tool, place, found, {"recovery_target_action": "promote"}, low):
-        raise _failure(tool)
+    restored = tool.instance.at(data)
+    if not _replay(tool, restored, listing, {"recovery_target_action": "promote"}, low_priority):
+        raise _recovery_error(tool)
     instance.progress("checking the databases")
-    _check(place)
+    _check_databases(restored)
     return backup
 
 
-def _line_of_rebuild(tool: PgBackRest, line: Callable[[], TimelineHistory]) -> TimelineHistory:
+def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> TimelineHistory:
     """Returns the cluster's history if a rebuild would choose it, or raises ServerError. A new primary gets some time."""
     instance = tool.instance
     until = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
         archive = tool.read_current()
-        known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
-        own = line()
+        histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
+        history = read_history()
         try:
-            known.require(own)
-            return own
+            histories.require(history)
+            return history
         except ServerError:
             if instance.cancelled() or instance.clock.now() >= until:
                 raise
-        instance.clock.sleep(_LIST_AGAIN)
+        instance.clock.sleep(_LISTING_INTERVAL)
 
 
-def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
+def read_once_holes_close(tool: PgBackRest, history: TimelineHistory) -> Contents:
     """Reads the repository, and gives a hole after the last backup some time to close. Raises ServerError.
 
     Segments do not always arrive in order. A new primary archives its own before those that its predecessor has left, and
@@ -198,24 +210,24 @@ def read_once_holes_close(tool: PgBackRest, line: TimelineHistory) -> Contents:
     """
     instance = tool.instance
     known: Known = {}
-    found = tool.read_contents(tool.read_current(), line, known)
-    awaited = max((hole.last for hole in found.restorable.holes), default="")
+    listing = tool.read_contents(tool.read_current(), history, known)
+    awaited = max((hole.last for hole in listing.restorable.holes), default="")
     until = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
-        ends_in_hole = found.restorable.current is None and bool(found.restorable.holes)
+        ends_in_hole = listing.restorable.current is None and bool(listing.restorable.holes)
         if not ends_in_hole or instance.cancelled() or instance.clock.now() >= until:
-            return found
+            return listing
         instance.progress("waiting for WAL to reach the archive")
-        instance.clock.sleep(_LIST_AGAIN)
-        found = tool.read_contents(tool.read_current(), line, known)
-        found = found._replace(restorable=found.restorable.expecting_after(awaited))
+        instance.clock.sleep(_LISTING_INTERVAL)
+        listing = tool.read_contents(tool.read_current(), history, known)
+        listing = listing._replace(restorable=listing.restorable.expecting_after(awaited))
 
 
 def _await_position(instance: Instance, lsn: int) -> None:
     """Waits until this member's own server has come as far as the test will, and so knows its tablespaces."""
     sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn, pg_last_wal_replay_lsn()"
     replayed_before = None
-    until = instance.after(_WITHIN)
+    until = instance.after(_TIMEOUT)
     with suppress(ServerError), connection.local(instance, "backup", until) as conn:
         while not instance.cancelled():
             has_arrived, replayed = conn.row(sql, [lsns.show(Lsn(lsn))], until)
@@ -223,26 +235,26 @@ def _await_position(instance: Instance, lsn: int) -> None:
                 return
             if replayed != replayed_before:
                 replayed_before = replayed
-                until = instance.after(_WITHIN)
-            instance.clock.sleep(_AGAIN)
+                until = instance.after(_TIMEOUT)
+            instance.clock.sleep(_POLL_INTERVAL)
     raise Declined("its own server is behind the archive")
 
 
-def _check(place: Instance) -> None:
+def _check_databases(restored: Instance) -> None:
     """Commits a transaction, and reads the catalog of each database."""
-    if (postmaster := postmasters.find(place)) is None:
+    if (postmaster := postmasters.find(restored)) is None:
         raise ServerError("the restored server ended after its recovery")
-    role = place.section.superuser.username
-    keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(place.section.port), "user": role}  # a short path
-    keywords["options"] = f"-c search_path=pg_catalog {connection.superuser_options(place)}"
+    role = restored.section.superuser.username
+    keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(restored.section.port), "user": role}  # a short path
+    keywords["options"] = f"-c search_path=pg_catalog {connection.superuser_options(restored)}"
 
     def ask(database: str, sql: str) -> list[connection.Row]:
-        until = place.after(10 * _WITHIN)
-        with Connection({**keywords, "dbname": database}, place.clock, until) as conn:
+        until = restored.after(10 * _TIMEOUT)
+        with Connection({**keywords, "dbname": database}, restored.clock, until) as conn:
             return conn.rows(sql, None, until)
 
-    ask(place.section.database, "SELECT txid_current()")
-    for (name,) in ask(place.section.database, queries.CONNECTABLE_DATABASES):
+    ask(restored.section.database, "SELECT txid_current()")
+    for (name,) in ask(restored.section.database, queries.CONNECTABLE_DATABASES):
         try:
             ask(name, _TABLES)
         except ServerError as error:
@@ -273,42 +285,42 @@ def clone(instance: Instance, source: Upstream | None) -> None:
 def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     until = instance.after(_KEYS_WITHIN)
     while pgbackrest.read_own(instance, ordinal) is None and instance.clock.now() < until and not instance.cancelled():
-        instance.clock.sleep(_AGAIN)
+        instance.clock.sleep(_POLL_INTERVAL)
     tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
-    line = timeline_history.remote(instance, source, archive.identifier, instance.after(_WITHIN))
-    backup, _ = _newest(read_once_holes_close(tool, line))
+    history = timeline_history.remote(instance, source, archive.identifier, instance.after(_TIMEOUT))
+    backup, _ = _last_backup_and_segment(read_once_holes_close(tool, history))
     if source.slot:
-        physical_slots.create_on_upstream(instance, source, instance.after(_WITHIN))
+        physical_slots.create_on_upstream(instance, source, instance.after(_TIMEOUT))
     tool.make_scratch()
     with files.writing(instance.data_dir):
         for left in instance.data_dir.glob(f"{staging.NAME}*"):  # the server of an interrupted clone
             postmasters.end_all_in(instance, left)
         staged = staging.prepare(instance.data_dir, [], 0)
-        place = instance.at(staged)
+        restored = instance.at(staged)
         try:
             tool.restore(backup.label, staged)
-            found = read_once_holes_close(tool, line)  # hours may have passed
-            _require_recent(instance, source, found)
-            _replay(tool, place, found, {"recovery_target_action": "shutdown"})
-            if (control := controldata.read(place)) is None or control.state != "shut down in recovery":
-                raise _failure(tool)
+            listing = read_once_holes_close(tool, history)  # hours may have passed
+            _require_recent(instance, source, listing)
+            _replay(tool, restored, listing, {"recovery_target_action": "shutdown"})
+            if (control := controldata.read(restored)) is None or control.state != "shut down in recovery":
+                raise _recovery_error(tool)
             files.remove_if_there(staged / "recovery.signal")
             staging.finish(staged)
         finally:
-            _stop(place)
+            _stop(restored)
             staging.discard(instance.data_dir, [])
             tool.clear_scratch()
 
 
-def _require_recent(instance: Instance, source: Upstream, found: Contents) -> None:
+def _require_recent(instance: Instance, source: Upstream, listing: Contents) -> None:
     """Raises ServerError unless the source still has the WAL that follows the archive's."""
-    last = _newest(found)[1]
-    if int(last[:8], 16) != found.line.timeline:
-        raise ServerError(f"the archive has no WAL of timeline {found.line.timeline} yet")
+    last = _last_backup_and_segment(listing)[1]
+    if int(last[:8], 16) != listing.line.timeline:
+        raise ServerError(f"the archive has no WAL of timeline {listing.line.timeline} yet")
     sql = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
-    until = instance.after(_WITHIN)
+    until = instance.after(_TIMEOUT)
     with connection.remote(instance, source, instance.section.superuser, until) as conn:
         oldest = conn.row(sql, None, until)[0]
-    if found.start_of(last[:8] + oldest) > found.start_of(last) + found.archive.segment_size:
+    if listing.start_of(last[:8] + oldest) > listing.start_of(last) + listing.archive.segment_size:
         raise ServerError(f"the archive ends at {last}, and {source.name} no longer has the WAL after it")

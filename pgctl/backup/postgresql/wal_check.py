@@ -59,7 +59,9 @@ class Search:
         if not self.later and (found := _ENDED.match(line)):
             length, position, kind, time = found.groups()
             if time <= self._to:
-                self.last, self.last_time, self.last_length = position, time, int(length)
+                self.last = position
+                self.last_time = time
+                self.last_length = int(length)
             elif kind != "PREPARE":
                 self.later = position
 
@@ -76,10 +78,14 @@ def check(
 
     `archive_newest` is called once, when a segment is missing.
     """
-    search, needed, asked = Search(to), wal.needed_by(backup), False
-    begin = end = needed[0]
+    search = Search(to)
+    needed = wal.needed_by(backup)
+    asked = False
+    begin = needed[0]
+    end = begin
     while not search.later or end < needed.stop:
-        start, fault = end, ""
+        start = end
+        fault = ""
         while end < start + _AT_ONCE and not (fault := _fetch(fetcher, wal, end, identifier)):
             end += 1
         if end > start:

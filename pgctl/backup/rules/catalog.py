@@ -35,42 +35,54 @@ class BackupList(NamedTuple):
     """The history that leads to the recovery target, if one was named and the agent is not too old for that."""
 
 
-def present_line(cluster: Cluster) -> TimelineHistory:
-    """The history of the cluster's current timeline. The timeline is 0 if it is unknown."""
+def current_history(cluster: Cluster) -> TimelineHistory:
+    """Returns the history of the cluster's current timeline. The timeline is 0 if it is unknown."""
     leader = cluster.leader_member
     timeline = (leader.timeline if leader is not None else None) or cluster.history.timeline
     return cluster.history.line._replace(timeline=timeline)
 
 
-def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Backup | None:
-    """The newest backup that was complete at `to` and belongs to this timeline history."""
-    usable = [backup for backup in backups if backup.ended <= to.timestamp() and on_line(backup, line)]
+def choose(backups: Sequence[Backup], to: datetime, history: TimelineHistory) -> Backup | None:
+    """Returns the newest backup that was complete at the recovery target `to`, and belongs to this timeline history."""
+    usable = [backup for backup in backups if backup.ended <= to.timestamp() and is_in_history(backup, history)]
     return max(usable, key=lambda backup: backup.ended, default=None)
 
 
-def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
+def oldest(backups: Sequence[Backup], history: TimelineHistory) -> Backup | None:
     """The oldest backup in this timeline history. Its end is the earliest possible recovery target."""
-    return min((backup for backup in backups if on_line(backup, line)), key=lambda backup: backup.ended, default=None)
+    return min(
+        (backup for backup in backups if is_in_history(backup, history)), key=lambda backup: backup.ended, default=None
+    )
 
 
-def on_line(backup: Backup, line: TimelineHistory) -> bool:
-    """`/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor."""
-    first = min((switch.timeline for switch in line.switches), default=line.timeline)
-    follows = timelines.can_follow(timelines.with_ordered_switches(line), backup.timeline, backup.end_lsn)
-    return not line.timeline or backup.timeline < first or follows
+def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
+    """Whether recovery from the backup can follow this timeline history. Any backup can if the timeline is unknown.
+
+    `/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor.
+    """
+    oldest_known = min((switch.timeline for switch in history.switches), default=history.timeline)
+    is_ancestor = timelines.can_follow(timelines.with_ordered_switches(history), backup.timeline, backup.end_lsn)
+    return not history.timeline or backup.timeline < oldest_known or is_ancestor
 
 
-def write_backups(found: BackupList) -> dict[str, object]:
+def write_backups(backup_list: BackupList) -> dict[str, object]:
     """The answer to `POST /backups`."""
-    line = {"timeline": found.line.timeline, "history": timelines.show(found.line)} if found.line else {}
-    return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups], **line}
+    history_fields = (
+        {"timeline": backup_list.line.timeline, "history": timelines.show(backup_list.line)} if backup_list.line else {}
+    )
+    return {
+        "archive": backup_list.archive,
+        "backups": [backup._asdict() for backup in backup_list.backups],
+        **history_fields,
+    }
 
 
 def read_backups(body: Mapping[str, object]) -> BackupList | None:
     """The reverse of `write_backups`; None for any other answer."""
-    archive, listed = json_values.text(body.get("archive")), body.get("backups")
+    archive = json_values.text(body.get("archive"))
+    listed = body.get("backups")
     if archive is None or not isinstance(listed, list):
         return None
     timeline = json_values.timeline(body.get("timeline"))
-    line = timelines.parse(timeline, json_values.text(body.get("history")) or "") if timeline else None
-    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)), line)
+    history = timelines.parse(timeline, json_values.text(body.get("history")) or "") if timeline else None
+    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)), history)

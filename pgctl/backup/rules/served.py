@@ -18,7 +18,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.wal.timelines import TimelineHistory
 
-AT_TARGET = ("before ", "after ", "at restore point", "reached consistency")
+RECOVERY_STOP_REASONS = ("before ", "after ", "at restore point", "reached consistency")
 """How the reason of a switch begins if a recovery stopped at a target. Source: PostgreSQL 15, getRecoveryStopReason."""
 
 
@@ -38,22 +38,25 @@ class Goal(NamedTuple):
     leader: Upstream | None = None
 
 
-def known(cluster: Cluster) -> tuple[Serving, ...]:
-    """`/history` has the ancestors of today's timeline. Only the event history has those that were abandoned."""
+def served_timelines(cluster: Cluster) -> tuple[Serving, ...]:
+    """Returns which timelines the cluster has had, and since when.
+
+    `/history` has the ancestors of today's timeline. Only the event history has those that were abandoned.
+    """
     events = (event for event in cluster.event_history.events if event.what in LEADER_CHANGES and not event.failed)
-    said = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
-    said += [(event.timeline, event.at) for event in events if event.timeline]
-    times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in said)
+    timeline_starts = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
+    timeline_starts += [(event.timeline, event.at) for event in events if event.timeline]
+    times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in timeline_starts)
     return tuple(Serving(timeline, at.timestamp()) for timeline, at in times if at is not None)
 
 
-def archiver(view: ReadView) -> Upstream | None:
-    """The server that has the newest WAL: the leader's, which may be this member's."""
+def leader_upstream(view: ReadView) -> Upstream | None:
+    """Returns the server that has the newest WAL, and so has to archive it: the leader's, which may be this member's."""
     leader = view.cluster.leader_member
     return upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
 
 
-def line_at(
+def history_at_target(
     goal: Goal, backups: Iterable[Backup], history_of: Callable[[int], TimelineHistory | None]
 ) -> TimelineHistory | None:
     """The history that has all WAL of the timeline that served at the target; None if its history file is gone.
@@ -62,13 +65,24 @@ def line_at(
     the first of the next. `history_of` reads a history file.
     """
     present = history_of(goal.present.timeline) or goal.present
-    served = [*goal.served, *(Serving(each.timeline, each.ended) for each in backups if catalog.on_line(each, present))]
-    then = max((each.timeline for each in served if each.since <= goal.to.timestamp()), default=present.timeline)
-    if _until_recovery(present, then) == present:
+    served = [
+        *goal.served,
+        *(Serving(each.timeline, each.ended) for each in backups if catalog.is_in_history(each, present)),
+    ]
+    timeline_at_target = max(
+        (each.timeline for each in served if each.since <= goal.to.timestamp()), default=present.timeline
+    )
+    if _until_recovery(present, timeline_at_target) == present:
         return present
-    later = sorted({each.timeline for each in goal.served if then <= each.timeline < present.timeline})
-    lines = (_until_recovery(line, then) for line in (present, *map(history_of, later)) if line is not None)
-    return max(filter(None, lines), key=lambda line: line.timeline, default=None)
+    later_timelines = sorted(
+        {each.timeline for each in goal.served if timeline_at_target <= each.timeline < present.timeline}
+    )
+    histories = (
+        _until_recovery(line, timeline_at_target)
+        for line in (present, *map(history_of, later_timelines))
+        if line is not None
+    )
+    return max(filter(None, histories), key=lambda line: line.timeline, default=None)
 
 
 def _until_recovery(line: TimelineHistory, timeline: int) -> TimelineHistory | None:
@@ -76,6 +90,6 @@ def _until_recovery(line: TimelineHistory, timeline: int) -> TimelineHistory | N
     if timeline not in (line.timeline, *(switch.timeline for switch in line.switches)):
         return None
     for at, switch in enumerate(line.switches):
-        if switch.timeline >= timeline and switch.reason.startswith(AT_TARGET):
+        if switch.timeline >= timeline and switch.reason.startswith(RECOVERY_STOP_REASONS):
             return TimelineHistory(switch.timeline, line.switches[:at])
     return line

@@ -25,13 +25,13 @@ def recovery_requested(view: View) -> bool:
 @fact("the cluster is to continue from the data here", "the cluster is not to continue from the data here")
 def chosen_for_recovery(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    asked = request is not None and request.candidate == view.me and request.restored_to != ""
-    return asked and candidates.own_blocker_on_request(view) is None
+    is_requested = request is not None and request.candidate == view.me and request.restored_to != ""
+    return is_requested and candidates.own_blocker_on_request(view) is None
 
 
 @fact("the data has not reached its recovery target", "the data has reached its recovery target")
 def recovery_unfinished(view: View) -> bool:
-    """The agent ended meanwhile, or the archive lacked WAL."""
+    """A recovery stays unfinished if the agent ended during it, or if the archive lacked WAL."""
     return view.server.unfinished
 
 
@@ -41,31 +41,31 @@ def recovery_pending(view: View) -> bool:
 
 
 def recover(view: ReadView) -> Plan:
-    """Claims a timeline for the restored data, so that no other member opens the same number."""
+    """Starts the recovery. It claims a timeline for the restored data, so that no other member opens the same number."""
     request = view.member_request
     assert isinstance(request, RecoverRequest)
     timeline = timeline_claim.free_timeline(view)
     job = Recover(
         to=request.to,
-        line=catalog.present_line(view.cluster),
-        served=served.known(view.cluster),
+        line=catalog.current_history(view.cluster),
+        served=served.served_timelines(view.cluster),
         timeline=timeline,
-        leader=served.archiver(view),
+        leader=served.leader_upstream(view),
         conf=restored.conf(view),
     )
-    return replace(_claimed(view, job), reason=f"to {request.to.isoformat()}")
+    return replace(_claim_timeline_and_start(view, job), reason=f"to {request.to.isoformat()}")
 
 
 def recover_beside(view: ReadView) -> Plan:
-    """The server stays the primary until the data is restored."""
+    """Starts the recovery in a second directory. The server stays the primary until the data is restored."""
     request = view.member_request
     assert isinstance(request, RecoverRequest)
     job = RecoverBeside(
         to=request.to,
-        line=catalog.present_line(view.cluster),
-        served=served.known(view.cluster),
+        line=catalog.current_history(view.cluster),
+        served=served.served_timelines(view.cluster),
         timeline=timeline_claim.free_timeline(view),
-        leader=served.archiver(view),
+        leader=served.leader_upstream(view),
         conf=upstreams.primary_conf(view),
     )
     claim = timeline_claim.claim(view, job.timeline)
@@ -73,12 +73,14 @@ def recover_beside(view: ReadView) -> Plan:
 
 
 def finish(view: ReadView) -> Plan:
-    """Claims a number again, as another member may have been promoted since."""
+    """Continues the recovery. It claims a timeline again, because another member may have been promoted since."""
     to = datetime.fromisoformat(view.server.restored_to)
-    return _claimed(view, Recover(to=to, timeline=timeline_claim.free_timeline(view), conf=restored.conf(view)))
+    return _claim_timeline_and_start(
+        view, Recover(to=to, timeline=timeline_claim.free_timeline(view), conf=restored.conf(view))
+    )
 
 
-def _claimed(view: ReadView, job: Recover) -> Plan:
+def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
     plan = lead_actions.start(view, job)
     return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
 

@@ -16,7 +16,11 @@ from pgctl.upgrade.rules import jobs as kinds
 def _with_marks(state: ServerState, data_dir: Path) -> ServerState:
     """Adds what the marks of an upgrade say, so that the rules can continue it after a restart of the agent."""
     former = place.former_identifier(data_dir)
-    prepared, copy = (place.prepared(data_dir), place.copied(data_dir)) if place.work_of(data_dir).exists() else ("", "")
+    prepared, copy = (
+        (place.prepared_identifier(data_dir), place.copy_identifier(data_dir))
+        if place.work_dir(data_dir).exists()
+        else ("", "")
+    )
     if not (former or prepared or copy):
         return state
     return replace(state, upgraded_from=former, prepared_upgrade=prepared, upgraded_copy=copy)

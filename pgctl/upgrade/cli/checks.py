@@ -89,7 +89,13 @@ CHECKS = (
     Check("locks", _WARNING, Way.BOTH, "Transactions that lock many tables run out of shared memory.", hosts.halved_locks),
     Check("extension-version", _WARNING, Way.BOTH, "It works as the old one until it is updated.", hosts.extension_versions),
     Check("collation", _WARNING, Way.BOTH, "Queries miss rows, and unique indexes let duplicates in.", databases.collations),
-    Check("programs-apart", _WARNING, Way.BOTH, "After a failover the server has different bugs and fixes.", hosts.apart),
+    Check(
+        "programs-apart",
+        _WARNING,
+        Way.BOTH,
+        "After a failover the server has different bugs and fixes.",
+        hosts.differing_minor_versions,
+    ),
     Check("database", _WARNING, Way.BOTH, "It may contain obstacles.", databases.not_read),
 )  # fmt: skip
 

@@ -55,7 +55,7 @@ def pgbackrest(reading: Reading) -> Iterator[Finding]:
             )
 
 
-def apart(reading: Reading) -> Iterator[Finding]:
+def differing_minor_versions(reading: Reading) -> Iterator[Finding]:
     found: dict[int, list[str]] = {}
     for name, host in reading.equipped.items():
         found.setdefault(host.version, []).append(name)

@@ -22,12 +22,12 @@ from pgctl.upgrade.postgresql import column_marks, definitions, place, publisher
 from pgctl.upgrade.postgresql.definitions import Definitions, Recorded
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
 from pgctl.upgrade.postgresql.publisher import Published
-from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.sessions import Connect
 
 DEFINITIONS = "pgctl.definitions.json"
 
 
-def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, until: Instant) -> None:
+def build(instance: Instance, conf: ServerConfig, serving: Connect, major: int, until: Instant) -> None:
     """Upgrades the data of a stopped standby whose configuration is `conf`. Leaves the server stopped.
 
     May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
@@ -37,30 +37,30 @@ def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, unt
     if files.known_major(instance.data_dir) == major:
         return
     if (instance.data_dir / "standby.signal").exists():
-        remember_beginning(instance, publisher.beginning(serving, until), controldata.identifier(instance))
-    begins = beginning(instance)
-    with _separated(instance, conf, begins.position, until) as own:
-        publisher.drop_unpublished(own, begins, until)
-        subscriber.forget(own, until)
-        remember_definitions(instance, definitions.of_all(sessions.each(own, until), until))
+        record_start(instance, publisher.choose_start(serving, until), controldata.identifier(instance))
+    published = read_start(instance)
+    with _promoted_in_private(instance, conf, published.position, until) as connect:
+        publisher.drop_unpublished(connect, published, until)
+        subscriber.drop_inherited(connect, until)
+        record_schema(instance, definitions.of_all(sessions.in_each_database(connect, until), until))
         if not column_marks.known_to(programs.with_major(instance, major)):
-            column_marks.remove(own, until)
+            column_marks.remove(connect, until)
         upgrade.prepare(major, until)
     place.remove(upgrade.upgrade(0, until))  # the leader still has the old data
 
 
-def remember_beginning(instance: Instance, begins: Published, former: str) -> None:
+def record_start(instance: Instance, published: Published, source_identifier: str) -> None:
     """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
-    files.write(instance.data_dir / place.BEGINNING, json.dumps((*begins, former)), 0o600)
+    files.write(instance.data_dir / place.BEGINNING, json.dumps((*published, source_identifier)), 0o600)
 
 
-def remember_definitions(instance: Instance, found: dict[str, Definitions]) -> None:
+def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
     """Records the schema of the followed server, to find later changes. Raises ServerError."""
-    files.write(instance.data_dir / DEFINITIONS, definitions.dumps(found), 0o600)
+    files.write(instance.data_dir / DEFINITIONS, definitions.dumps(schema), 0o600)
 
 
-def beginning(instance: Instance) -> Published:
-    """Where the data here end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
+def read_start(instance: Instance) -> Published:
+    """Returns where the local data end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
     text = files.read_own(instance.data_dir / place.BEGINNING)
     if text is None:
         raise ServerError("it is not known where the data here end")
@@ -68,14 +68,14 @@ def beginning(instance: Instance) -> Published:
     return Published(Lsn(position), tuple(databases))
 
 
-def known_definitions(instance: Instance) -> Recorded:
-    """The schema with which the new version here was made. Raises ServerError."""
+def read_schema(instance: Instance) -> Recorded:
+    """Returns the recorded schema, from which the new version's data were made. Raises ServerError."""
     path = instance.data_dir / DEFINITIONS
     return definitions.loads(path, files.read_text(path) or "{}")
 
 
 @contextmanager
-def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Open]:
+def _promoted_in_private(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Connect]:
     """Recovers the stopped standby up to `position`, and promotes it. Yields a way to open sessions, then stops it.
 
     The server is closed to clients, archives no WAL, and runs no subscription. Transactions that are open at the position
@@ -83,20 +83,20 @@ def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Ins
     position.
     """
     postmasters.stop(instance, deadline=until)
-    with trial.short_directory() as directory:
+    with trial.socket_directory() as directory:
         files.write(Path(directory, "pg_hba.conf"), "local all all trust\n", 0o600)
-        words = [f"--{name}={value}" for name, value in _parameters(directory, position).items()]
+        options = [f"--{name}={value}" for name, value in _private_parameters(directory, position).items()]
         try:
-            start.start(instance, conf, until, extra=words, recovering=run.ignore)
-            yield sessions.here(instance, until, directory)
+            start.start(instance, conf, until, extra=options, recovering=run.ignore)
+            yield sessions.connect_local(instance, until, directory)
         finally:
             postmasters.stop(replace(instance, cancelled=run.never), deadline=until)
 
 
-def _parameters(directory: str, position: Lsn) -> dict[str, str]:
-    others = ("recovery_target", "recovery_target_name", "recovery_target_time", "recovery_target_xid")
+def _private_parameters(directory: str, position: Lsn) -> dict[str, str]:
+    other_targets = ("recovery_target", "recovery_target_name", "recovery_target_time", "recovery_target_xid")
     return {
-        **dict.fromkeys(others, ""),
+        **dict.fromkeys(other_targets, ""),
         "recovery_target_lsn": lsns.show(position),
         "recovery_target_inclusive": "off",  # the slots deliver the record at this position
         "recovery_target_timeline": "latest",

@@ -13,7 +13,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql import sessions
-from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.sessions import Connect
 
 HINT = "Upgrade live, without --in-place; or install a later minor version that knows it on every host."
 
@@ -33,16 +33,16 @@ def known_to(new: Instance) -> bool:
         return _MARK.encode() in path.read_bytes()
 
 
-def unknown_to(new: Instance, open_: Open, until: Instant) -> tuple[str, ...]:
-    """The databases with marks that the binaries of `new` do not know. Raises ServerError."""
+def unknown_to(new: Instance, connect: Connect, until: Instant) -> tuple[str, ...]:
+    """Returns the databases with marks that the binaries of `new` do not know. Raises ServerError."""
     if known_to(new):
         return ()
-    return tuple(name for name, conn in sessions.each(open_, until) if conn.row(_HAS, None, until)[0])
+    return tuple(name for name, conn in sessions.in_each_database(connect, until) if conn.row(_HAS, None, until)[0])
 
 
-def remove(open_: Open, until: Instant) -> None:
+def remove(connect: Connect, until: Instant) -> None:
     """Removes the mark from every column of a copy. Raises ServerError."""
-    for _, conn in sessions.each(open_, until):
+    for _, conn in sessions.in_each_database(connect, until):
         conn.rows(_REMOVE, None, until)
 
 

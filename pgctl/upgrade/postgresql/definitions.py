@@ -21,9 +21,9 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql.publisher import PUBLICATION
 
-_NAMED = 5
+_MAX_NAMED = 5
 REQUEST_AGAIN = "Request the upgrade again, and run no DDL meanwhile."
-_FIRST_OF_USERS = 16384
+_FIRST_USER_OID = 16384
 """The first OID of user objects."""
 
 Definitions = Mapping[str, str]
@@ -41,7 +41,7 @@ class Recorded(NamedTuple):
     versions: tuple[int, ...]
 
 
-class _Part(NamedTuple):
+class _Catalog(NamedTuple):
     """A catalog `x`. `owner` and `key` give the class and OID of a row's object; `without` lists ignored columns."""
 
     catalog: str
@@ -54,21 +54,21 @@ class _Part(NamedTuple):
 
 
 _CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
-_OWN = (
+_STANDALONE_CATALOGS = (
     "pg_am", "pg_cast", "pg_collation", "pg_conversion", "pg_default_acl", "pg_event_trigger", "pg_foreign_data_wrapper",
     "pg_foreign_server", "pg_opclass", "pg_operator", "pg_opfamily", "pg_transform", "pg_ts_config", "pg_ts_dict",
     "pg_ts_parser", "pg_ts_template", "pg_user_mapping",
 )  # fmt: skip
-_ALTERED = ("pg_extension", "pg_language", "pg_namespace")
+_ALTERABLE_CATALOGS = ("pg_extension", "pg_language", "pg_namespace")
 """Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
 _OF_DATABASE = (
-    _Part(
+    _Catalog(
         "pg_class",
         without="relpages reltuples relallvisible relallfrozen relfilenode reltoastrelid relfrozenxid relminmxid "
         "relhasindex relhasrules relhastriggers relhassubclass relispopulated",
         where="x.relacl IS NOT NULL",
     ),
-    _Part(
+    _Catalog(
         "pg_attribute",
         "pg_class",
         "attrelid",
@@ -76,42 +76,42 @@ _OF_DATABASE = (
         where="x.attacl IS NOT NULL",
         only="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # a rebuilt index has others than a new one
     ),
-    _Part("pg_attrdef", "pg_class", "adrelid"),
-    _Part("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", "conindid"),
-    _Part("pg_foreign_table", "pg_class", "ftrelid"),
-    _Part("pg_index", "pg_class", "indexrelid", "indexrelid indcheckxmin"),
-    _Part("pg_inherits", "pg_class", "inhrelid"),
-    _Part("pg_partitioned_table", "pg_class", "partrelid"),
-    _Part("pg_policy", "pg_class", "polrelid"),
-    _Part("pg_rewrite", "pg_class", "ev_class"),
-    _Part("pg_sequence", "pg_class", "seqrelid"),
-    _Part("pg_statistic_ext", "pg_class", "stxrelid"),
-    _Part("pg_trigger", "pg_class", "tgrelid", "tgconstrindid"),
-    _Part("pg_type", where="x.typacl IS NOT NULL"),
-    _Part("pg_enum", "pg_type", "enumtypid"),
-    _Part("pg_range", "pg_type", "rngtypid"),
-    _Part("pg_proc", where="x.proacl IS NOT NULL"),
-    _Part("pg_aggregate", "pg_proc", "aggfnoid"),
-    _Part("pg_amop", "pg_opfamily", "amopfamily"),
-    _Part("pg_amproc", "pg_opfamily", "amprocfamily"),
-    *map(_Part, _OWN),
-    *(_Part(each, where="true") for each in _ALTERED),
-    _Part("pg_ts_config_map", "pg_ts_config", "mapcfg"),
-    _Part("pg_publication", only=f"x.pubname <> '{PUBLICATION}'"),
-    _Part(
+    _Catalog("pg_attrdef", "pg_class", "adrelid"),
+    _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", "conindid"),
+    _Catalog("pg_foreign_table", "pg_class", "ftrelid"),
+    _Catalog("pg_index", "pg_class", "indexrelid", "indexrelid indcheckxmin"),
+    _Catalog("pg_inherits", "pg_class", "inhrelid"),
+    _Catalog("pg_partitioned_table", "pg_class", "partrelid"),
+    _Catalog("pg_policy", "pg_class", "polrelid"),
+    _Catalog("pg_rewrite", "pg_class", "ev_class"),
+    _Catalog("pg_sequence", "pg_class", "seqrelid"),
+    _Catalog("pg_statistic_ext", "pg_class", "stxrelid"),
+    _Catalog("pg_trigger", "pg_class", "tgrelid", "tgconstrindid"),
+    _Catalog("pg_type", where="x.typacl IS NOT NULL"),
+    _Catalog("pg_enum", "pg_type", "enumtypid"),
+    _Catalog("pg_range", "pg_type", "rngtypid"),
+    _Catalog("pg_proc", where="x.proacl IS NOT NULL"),
+    _Catalog("pg_aggregate", "pg_proc", "aggfnoid"),
+    _Catalog("pg_amop", "pg_opfamily", "amopfamily"),
+    _Catalog("pg_amproc", "pg_opfamily", "amprocfamily"),
+    *map(_Catalog, _STANDALONE_CATALOGS),
+    *(_Catalog(each, where="true") for each in _ALTERABLE_CATALOGS),
+    _Catalog("pg_ts_config_map", "pg_ts_config", "mapcfg"),
+    _Catalog("pg_publication", only=f"x.pubname <> '{PUBLICATION}'"),
+    _Catalog(
         "pg_publication_rel",
         "pg_publication",
         "prpubid",
         only=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
     ),
-    _Part("pg_description", "x.classoid", "objoid"),
+    _Catalog("pg_description", "x.classoid", "objoid"),
 )
 _OF_CLUSTER = (
-    _Part("pg_authid", without="rolpassword", where="true"),
-    _Part("pg_auth_members", "pg_authid", "member", where="true"),
-    _Part("pg_database", without="datfrozenxid datminmxid", where="true"),
-    _Part("pg_tablespace", where="true"),
-    _Part(
+    _Catalog("pg_authid", without="rolpassword", where="true"),
+    _Catalog("pg_auth_members", "pg_authid", "member", where="true"),
+    _Catalog("pg_database", without="datfrozenxid datminmxid", where="true"),
+    _Catalog("pg_tablespace", where="true"),
+    _Catalog(
         "pg_db_role_setting",
         "CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END",
         "CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END",
@@ -128,10 +128,11 @@ WHERE o.identity IS NOT NULL AND concat(o.schema, o.identity) !~ '^"?pg_(toast|t
 """An object that is dropped meanwhile has no identity."""
 
 
-def _select(part: _Part, version: int) -> str:
+def _select(part: _Catalog, version: int) -> str:
+    """Returns the query for the digest of each row of one catalog, with the object that owns the row."""
     owner = part.owner if "x." in part.owner else f"'{part.owner or part.catalog}'::regclass"
     key = part.key if "x." in part.key else f"x.{part.key}"
-    where = f"{key}::bigint >= {_FIRST_OF_USERS}" + (f" OR {part.where}" if part.where else "")
+    where = f"{key}::bigint >= {_FIRST_USER_OID}" + (f" OR {part.where}" if part.where else "")
     left_out = "{" + ",".join(("oid", *sorted(set(part.without.split()) - _COVERED_BY[version]))) + "}"
     return (
         f"SELECT '{part.catalog}' AS catalog, ({owner})::oid AS class, ({key})::bigint::oid AS object, "
@@ -139,7 +140,7 @@ def _select(part: _Part, version: int) -> str:
     )
 
 
-def _query(parts: Iterable[_Part], version: int) -> str:
+def _query(parts: Iterable[_Catalog], version: int) -> str:
     return _DIGESTS.format(parts=" UNION ALL ".join(_select(part, version) for part in parts))
 
 
@@ -159,14 +160,14 @@ def of_cluster(conn: Connection, until: Instant, version: int = VERSION) -> Defi
     return dict(conn.rows(_query(_OF_CLUSTER, version), None, until))
 
 
-def of_all(among: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
+def of_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
     """The schema of each database, and under "" that of the whole cluster. Raises ServerError."""
-    found: dict[str, Definitions] = {}
-    for name, conn in among:
-        found[name] = of_database(conn, until, version)
-        if "" not in found:
-            found[""] = of_cluster(conn, until, version)
-    return found
+    schemas: dict[str, Definitions] = {}
+    for name, conn in sessions:
+        schemas[name] = of_database(conn, until, version)
+        if "" not in schemas:
+            schemas[""] = of_cluster(conn, until, version)
+    return schemas
 
 
 def dumps(databases: Mapping[str, Definitions]) -> str:
@@ -183,7 +184,7 @@ def loads(path: object, text: str) -> Recorded:
 
 
 def stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
-    """A value that changes with every change of a definition, and with some others. Much quicker than reading them all.
+    """Returns a value that changes with every change of the schema, and with some others. It is quick to read.
 
     A new or changed row has a new xmin, and a deleted one is no longer counted. Raises ServerError.
     """
@@ -196,19 +197,19 @@ def changed(before: Definitions, now: Definitions) -> tuple[str, ...]:
 
 
 def require_same(
-    known: Recorded, among: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = REQUEST_AGAIN
+    recorded: Recorded, sessions: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = REQUEST_AGAIN
 ) -> None:
-    """Raises ServerError with the objects whose definitions in the databases of `among` differ from the recorded ones."""
+    """Raises ServerError with the objects whose definitions in the databases of `sessions` differ from the recorded ones."""
     differences = []
-    for version in known.versions:
-        differences.append(_differing(known.databases, of_all(among(), until, version)))
+    for version in recorded.versions:
+        differences.append(_differing(recorded.databases, of_all(sessions(), until, version)))
         if not differences[-1]:
             return
-    named = min(differences, key=len)  # by the wrong version every table and role differs
-    more = f", and {len(named) - _NAMED} more" if len(named) > _NAMED else ""
+    fewest = min(differences, key=len)  # by the wrong version every table and role differs
+    more = f", and {len(fewest) - _MAX_NAMED} more" if len(fewest) > _MAX_NAMED else ""
     raise ServerError(
         "the schema has changed, and the other version does not have the changes",
-        detail=", ".join(named[:_NAMED]) + more,
+        detail=", ".join(fewest[:_MAX_NAMED]) + more,
         hint=hint,
     )
 

@@ -10,14 +10,15 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
 
-_LIKE_THE_OLD = """
+_INITDB_PROPERTIES = """
 SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encoding), datcollate, datctype,
        (SELECT setting::bigint / 1048576 FROM pg_settings WHERE name = 'wal_segment_size'),
        current_setting('data_checksums') = 'on'
 FROM pg_database WHERE datname = 'template0'"""
-_FOR_SLOTS = "SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'max_replication_slots')"
+_SLOT_SETTINGS = "SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'max_replication_slots')"
 """What pg_upgrade asks for before it carries over logical slots and subscriptions."""
-_CHECKSUMS_BY_DEFAULT = _COUNTS_ORIGINS = 18
+_CHECKSUMS_BY_DEFAULT_SINCE = 18
+_LIMITS_ORIGINS_SINCE = 18
 
 
 def make(
@@ -28,25 +29,25 @@ def make(
     `conn` is a session on the current server. `settings` are those that the new server needs for the data, such as
     libraries. `more` are options of initdb.
     """
-    owner, *words = _words(conn, major, until)
+    owner, *options = _owner_and_options(conn, major, until)
     new.run(
-        ["initdb", f"--pgdata={new.data_dir}", f"--username={owner}", "--auth=trust", "--no-sync", *words, *more],
+        ["initdb", f"--pgdata={new.data_dir}", f"--username={owner}", "--auth=trust", "--no-sync", *options, *more],
         until,
         cancelled=new.cancelled,
         cwd=new.data_dir.parent,
     ).require(f"initdb of PostgreSQL {major} failed")
-    like: dict[str, str] = dict(conn.rows(_FOR_SLOTS, None, until))
-    if major >= _COUNTS_ORIGINS:
-        like["max_active_replication_origins"] = like["max_replication_slots"]
+    slot_settings: dict[str, str] = dict(conn.rows(_SLOT_SETTINGS, None, until))
+    if major >= _LIMITS_ORIGINS_SINCE:
+        slot_settings["max_active_replication_origins"] = slot_settings["max_replication_slots"]
     with open(new.data_dir / "postgresql.conf", "a", encoding="utf-8") as file:
-        file.write(config_text.assignments({**like, **settings}))
+        file.write(config_text.assignments({**slot_settings, **settings}))
     return owner
 
 
-def _words(conn: Connection, major: int, until: Instant) -> tuple[str, ...]:
-    """The bootstrap superuser, and the options of initdb for a compatible cluster."""
-    ((owner, encoding, collate, ctype, segment, checksums),) = conn.rows(_LIKE_THE_OLD, None, until)
-    words = (f"--encoding={encoding}", f"--lc-collate={collate}", f"--lc-ctype={ctype}", f"--wal-segsize={segment}")
+def _owner_and_options(conn: Connection, major: int, until: Instant) -> tuple[str, ...]:
+    """Returns the bootstrap superuser, followed by the options of initdb for a compatible cluster."""
+    ((owner, encoding, collate, ctype, segment, checksums),) = conn.rows(_INITDB_PROPERTIES, None, until)
+    options = (f"--encoding={encoding}", f"--lc-collate={collate}", f"--lc-ctype={ctype}", f"--wal-segsize={segment}")
     if checksums:
-        return (owner, *words, "--data-checksums")
-    return (owner, *words, "--no-data-checksums") if major >= _CHECKSUMS_BY_DEFAULT else (owner, *words)
+        return (owner, *options, "--data-checksums")
+    return (owner, *options, "--no-data-checksums") if major >= _CHECKSUMS_BY_DEFAULT_SINCE else (owner, *options)

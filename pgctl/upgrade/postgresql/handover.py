@@ -22,79 +22,84 @@ from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.publisher import Published
 from pgctl.upgrade.postgresql.rows import Table
 
-_LOOK_AGAIN = Seconds(0.005)
+_POLL_INTERVAL = Seconds(0.005)
 _COMPARISONS = 5
-_CLOSE, _CHASES = 1.0, 30
-"""Seconds of lag at which clients may be stopped, and how often the other version may catch up without coming so close."""
-_NEW = tuple(kind for kind in KINDS if kind.new)
-_LOST = "which would be lost"
-_SHORT = 60
+_ACCEPTABLE_LAG = 1.0
+"""Seconds of lag at which clients may be stopped."""
+_CATCH_UP_ATTEMPTS = 30
+"""How often the other version may catch up without reaching that lag."""
+_UNREPLICATED_KINDS = tuple(kind for kind in KINDS if kind.new)
+_WOULD_BE_LOST = "which would be lost"
+_PREPARED_AT_MOST = 60
 """Seconds for which a prepared transaction may be open while clients write."""
-_COUNTS = 3
+_COUNT_ATTEMPTS = 3
 """Attempts to count a table's rows. A transaction that empties the table spoils one attempt."""
-_TAKE_BACK = "Undo that, and request the rollback again; or stay with the version that runs."
-_END = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
+_ROLLBACK_HINT = "Undo that, and request the rollback again; or stay with the version that runs."
+_WAL_END_AND_IDENTIFIER = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
 
 
 @dataclass
 class Handover:
-    """`serving` has a session in each database. `first` has one in each published database of the other version."""
+    """`serving` has a session in each database. `following` has one in each published database of the other version."""
 
     clock: Clock
     serving: Mapping[str, Connection]
-    first: Mapping[str, Connection]
+    following: Mapping[str, Connection]
     returns: bool = False
     """Whether this is the rollback to the former version."""
     cancelled: Cancelled = never
     report: Report = lambda _: None
-    _loaded: object = None
+    _conf_loaded_at: object = None
     """When the serving server last read its configuration."""
-    _stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
+    _schema_stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
     _views: carried.Views = field(default_factory=dict)
     """The materialized views, as they were when their content was carried over."""
-    _restless: dict[str, tuple[Table, ...]] = field(default_factory=dict)
+    _tables_to_compare: dict[str, tuple[Table, ...]] = field(default_factory=dict)
     """Tables that have differed every time, by database: clients write to them all the time."""
 
     def compare(self, until: Instant) -> None:
         """Compares while clients write. Raises ServerError if the schemas differ."""
-        deadline = sessions.renewable(self.clock, until)
+        deadline = sessions.renewable_deadline(self.clock, until)
         meter = Meter(self.clock, self.report)
         self._require_same_objects(deadline())
         self._wait_for_changes(deadline, meter)
-        subscriber.confirm_at_once(self.first.values(), deadline())
+        subscriber.confirm_at_once(self.following.values(), deadline())
         meter.begin("refreshing materialized views")
-        self._views = carried.early(self.serving, self.first, deadline())
-        self._restless = {name: rows.tables(session, deadline()) for name, session in self.first.items()}
-        self._require_same_numbers(deadline(), meter)
+        self._views = carried.copy_while_writable(self.serving, self.following, deadline())
+        self._tables_to_compare = {name: rows.tables(session, deadline()) for name, session in self.following.items()}
+        self._require_same_row_counts(deadline(), meter)
         for _ in range(_COMPARISONS):
             self._wait_for_changes(deadline)
-            self._restless = self._differing(deadline())
-        self._loaded = _loaded_at(next(iter(self.serving.values())), deadline())
+            self._tables_to_compare = self._differing_tables(deadline())
+        self._conf_loaded_at = _conf_load_time(next(iter(self.serving.values())), deadline())
 
     def approach(self, until: Instant) -> None:
-        """The last step while clients write: it spares them a pause that would fail. Raises ServerError."""
-        deadline = sessions.renewable(self.clock, until)
-        for _ in range(_CHASES):
-            if self._read_stamps(deadline()) != self._stamps:
+        """Waits until the other version lags so little that clients can be stopped. Raises ServerError.
+
+        This is the last step while clients write. It spares them a write downtime for a handover that would fail.
+        """
+        deadline = sessions.renewable_deadline(self.clock, until)
+        for _ in range(_CATCH_UP_ATTEMPTS):
+            if self._read_schema_stamps(deadline()) != self._schema_stamps:
                 self._require_same_objects(deadline())
             begun = self.clock.now()
             self._wait_for_changes(deadline, Meter(self.clock, self.report))
-            if self.clock.now() - begun < _CLOSE:
-                self._loaded = _loaded_at(next(iter(self.serving.values())), deadline())
+            if self.clock.now() - begun < _ACCEPTABLE_LAG:
+                self._conf_loaded_at = _conf_load_time(next(iter(self.serving.values())), deadline())
                 return
         raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
 
     def check(self, until: Instant) -> None:
         """Checks what can be checked without any change. Raises ServerError."""
         self._require_same_objects(until)
-        (first, *_) = self.first.values()
-        if len(subscriber.workers(first, until)) < len(self.first):
+        (following_session, *_) = self.following.values()
+        if len(subscriber.apply_workers(following_session, until)) < len(self.following):
             hint = "Its server log says why; it tries again every few seconds."
             raise ServerError("the other version does not follow at the moment", hint=hint)
 
     def check_objects(self, until: Instant) -> None:
         """Raises ServerError for objects that the other version does not have, and cannot get."""
-        sessions.refuse(_NEW, self.serving.items(), until, _LOST, seconds=_SHORT)
+        sessions.require_none(_UNREPLICATED_KINDS, self.serving.items(), until, _WOULD_BE_LOST, seconds=_PREPARED_AT_MOST)
         self._compare_definitions(until)
 
     def complete(self, until: Instant) -> None:
@@ -102,82 +107,91 @@ class Handover:
 
         Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
         """
-        (one, *_) = self.serving.values()
-        while _loaded_at(one, until) == self._loaded:
-            self.clock.sleep(_LOOK_AGAIN)
-        publisher.end_clients(one, until)
+        (serving_session, *_) = self.serving.values()
+        while _conf_load_time(serving_session, until) == self._conf_loaded_at:
+            self.clock.sleep(_POLL_INTERVAL)
+        publisher.terminate_clients(serving_session, until)
         self._wait_for_changes(lambda: until)  # clients wait, so progress earns no more time
-        sessions.refuse(_NEW, self.serving.items(), until, _LOST)
-        if self._read_stamps(until) != self._stamps:
+        sessions.require_none(_UNREPLICATED_KINDS, self.serving.items(), until, _WOULD_BE_LOST)
+        if self._read_schema_stamps(until) != self._schema_stamps:
             self._compare_definitions(until)
-        carried.late(self.serving, self.first, until, self._views)
-        if found := self._differing(until):
-            tables = ", ".join(f"{table.name} of {name}" for name, differing in found.items() for table in differing)
+        carried.copy_after_writes_stop(self.serving, self.following, until, self._views)
+        if differing_by_database := self._differing_tables(until):
+            tables = ", ".join(
+                f"{table.name} of {name}" for name, differing in differing_by_database.items() for table in differing
+            )
             raise ServerError("the rows of the two versions differ", detail=f"in {tables}")
 
     def release(self, until: Instant) -> None:
         """Ends the subscriptions, once the server is stopped. Raises ServerError."""
-        for session in self.first.values():
-            subscriber.end(session, until)
+        for session in self.following.values():
+            subscriber.unsubscribe(session, until)
 
     def end(self, until: Instant) -> tuple[Published, str]:
-        """The end of the new version's log, the published databases, and its system identifier."""
-        (first, *_) = self.first.values()
-        position, identifier = first.row(_END, None, until)
-        return Published(lsns.parse(position), tuple(self.first)), str(identifier)
+        """Returns the end of the new version's WAL with the published databases, and its system identifier."""
+        (following_session, *_) = self.following.values()
+        position, identifier = following_session.row(_WAL_END_AND_IDENTIFIER, None, until)
+        return Published(lsns.parse(position), tuple(self.following)), str(identifier)
 
-    def _read_stamps(self, until: Instant) -> dict[str, tuple[object, ...]]:
+    def _read_schema_stamps(self, until: Instant) -> dict[str, tuple[object, ...]]:
         return {name: definitions.stamp(session, until) for name, session in self.serving.items()}
 
     def _compare_definitions(self, until: Instant) -> None:
-        (first, *_) = self.first.values()
-        known = definitions.loads(build.DEFINITIONS, first.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0])
-        hint = _TAKE_BACK if self.returns else definitions.REQUEST_AGAIN
+        """Raises ServerError if the serving server's schema differs from the one that the other version has recorded."""
+        (following_session, *_) = self.following.values()
+        known = definitions.loads(
+            build.DEFINITIONS, following_session.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0]
+        )
+        hint = _ROLLBACK_HINT if self.returns else definitions.REQUEST_AGAIN
         definitions.require_same(known, self.serving.items, until, hint)
 
     def _require_same_objects(self, until: Instant) -> None:
         def check() -> None:
-            self._stamps = self._read_stamps(until)
+            self._schema_stamps = self._read_schema_stamps(until)
             self.check_objects(until)
 
-        sessions.patiently(self.clock, check)
+        sessions.retry(self.clock, check)
 
-    def _require_same_numbers(self, until: Instant, meter: Meter) -> None:
+    def _require_same_row_counts(self, until: Instant, meter: Meter) -> None:
         """Compares the numbers of rows in large tables."""
-        deadline = sessions.renewable(self.clock, until)
+        deadline = sessions.renewable_deadline(self.clock, until)
         caught_up = partial(self._wait_for_changes, deadline)
-        tables = [(name, table) for name, among in self._restless.items() for table in among]
+        tables = [(name, table) for name, of_database in self._tables_to_compare.items() for table in of_database]
         meter.begin("comparing", tables=len(tables), size=sum(table.bytes for _, table in tables))
         for name, table in tables:
-            same = partial(rows.same_number, self.serving[name], self.first[name], table, self.clock, caught_up, deadline())
-            if table.large and not any(same() for _ in range(_COUNTS)):
+            counts_agree = partial(
+                rows.same_row_count, self.serving[name], self.following[name], table, self.clock, caught_up, deadline()
+            )
+            if table.large and not any(counts_agree() for _ in range(_COUNT_ATTEMPTS)):
                 raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
             meter.table_done(table.bytes)
 
-    def _differing(self, until: Instant) -> dict[str, tuple[Table, ...]]:
-        found = {
-            name: rows.different(self.serving[name], self.first[name], among, until)
-            for name, among in self._restless.items()
+    def _differing_tables(self, until: Instant) -> dict[str, tuple[Table, ...]]:
+        differing_by_database = {
+            name: rows.differing_tables(self.serving[name], self.following[name], of_database, until)
+            for name, of_database in self._tables_to_compare.items()
         }
-        return {name: tables for name, tables in found.items() if tables}
+        return {name: tables for name, tables in differing_by_database.items() if tables}
 
     def _wait_for_changes(self, deadline: Callable[[], Instant], meter: Meter | None = None) -> None:
         """Waits until the new version has all that is committed by now. Its own agent reports if it has stopped."""
-        (one, *_), meter = self.serving.values(), meter or Meter(self.clock)
+        (serving_session, *_) = self.serving.values()
+        meter = meter or Meter(self.clock)
         until = deadline()
-        goal: Lsn = publisher.end_of_log(one, until)
-        begin = reached = publisher.confirmed(one, until) or 0
-        meter.begin("catching up", size=max(0, goal - begin))
+        goal: Lsn = publisher.flush_wal(serving_session, until)
+        start_lsn = publisher.confirmed_lsn(serving_session, until) or 0
+        reached = start_lsn
+        meter.begin("catching up", size=max(0, goal - start_lsn))
         while reached < goal:
             if self.cancelled() or self.clock.now() > until:
                 raise ServerError("the other version did not get all changes in time", hint="Read its server log.")
-            meter.reach(reached - begin)
-            self.clock.sleep(_LOOK_AGAIN)
-            confirmed = publisher.confirmed(one, until) or 0
+            meter.reach(reached - start_lsn)
+            self.clock.sleep(_POLL_INTERVAL)
+            confirmed = publisher.confirmed_lsn(serving_session, until) or 0
             if confirmed > reached:
                 reached = confirmed
                 until = deadline()
 
 
-def _loaded_at(conn: Connection, until: Instant) -> object:
+def _conf_load_time(conn: Connection, until: Instant) -> object:
     return conn.row("SELECT pg_conf_load_time()::text", None, until)[0]

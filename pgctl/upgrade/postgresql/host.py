@@ -31,8 +31,10 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
     with connection.local(instance, "upgrade", until) as conn:
         ((running, standby, size),) = conn.rows(_STATE, None, until)
         wanted = major or running // 10000
-        room, data_dir = files.disk_room(instance.data_dir), instance.data_dir
-        kept, fixed = tuple(map(str, place.kept(data_dir))), place.why_fixed(data_dir, major)
+        room = files.disk_room(instance.data_dir)
+        data_dir = instance.data_dir
+        kept = tuple(map(str, place.former_data_dirs(data_dir)))
+        fixed = place.why_not_replaceable(data_dir, major)
         here = HostReport(free=room.free if room else 0, kept=kept, fixed=fixed or "", size=size)
         if wanted == running // 10000:
             restart = _of_restart(old, running, pid, here, until)
@@ -45,18 +47,19 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         settings: dict[str, str] = dict(conn.rows(_SETTINGS, None, until))
         rejected = (*_rejected(new, settings, until), *_plugins(new, conn, until))
         preload = _preloaded(settings, rejected)
-        marked = () if standby else column_marks.unknown_to(new, sessions.here(instance, until), until)
+        marked = () if standby else column_marks.unknown_to(new, sessions.connect_local(instance, until), until)
         seen = replace(
             here, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
             extensions=_extensions(new, until), rejected=rejected, marked=marked,
             pgbackrest=_pgbackrest(old, settings, until),
         )  # fmt: skip
-        return seen if standby else trial.objections(seen, old, new, wanted, preload, conn, until)
+        return seen if standby else trial.add_trial_results(seen, old, new, wanted, preload, conn, until)
 
 
 def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, until: Instant) -> HostReport:
     """The report on the binaries that a restart would use."""
-    bin_dir, version = instance.section.bin_dir, programs.version_of(instance, until)
+    bin_dir = instance.section.bin_dir
+    version = programs.version_of(instance, until)
     if version // 10000 != running // 10000:
         return replace(here, looked_in=(bin_dir,) if bin_dir else ())
     changes = version != running or not programs.is_running(Path(instance.program("postgres")), pid)

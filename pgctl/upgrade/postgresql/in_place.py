@@ -30,16 +30,17 @@ from pgctl.upgrade.postgresql import column_marks, empty_data, place, sessions, 
 
 log = logging.getLogger(__name__)
 
-_PRELOAD, _LOCKS = "shared_preload_libraries", "max_locks_per_transaction"
-"""The present parameters that both versions need: pg_dump locks every table at once."""
-_PLAIN = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
+_PRELOAD = "shared_preload_libraries"
+_LOCKS = "max_locks_per_transaction"
+"""Both versions need the present values of these two parameters. pg_dump locks every table at once."""
+_OLD_SERVER_SETTINGS = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
 """For the old server while pg_upgrade reads it: nothing may delay it."""
 _RENEWED_WITHIN = 60.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
-_DROP = "SELECT pg_drop_replication_slot(%s)"
-_CREATE = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
-_NO_SYNC = 15
-_MOST_JOBS = 8
+_DROP_SLOT = "SELECT pg_drop_replication_slot(%s)"
+_CREATE_SLOT = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
+_NO_SYNC_SINCE = 15
+_MAX_JOBS = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +63,7 @@ class DataUpgrade:
         try:
             with files.writing(instance.data_dir):
                 place.settle(instance)
-                place.work_of(instance.data_dir).mkdir(mode=0o700)
+                place.work_dir(instance.data_dir).mkdir(mode=0o700)
                 return self._prepare(new, major, until)
         except ServerError as error:
             place.discard(instance.data_dir)
@@ -71,8 +72,8 @@ class DataUpgrade:
     def _prepare(self, new: Instance, major: int, until: Instant) -> str:
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
-        wal = place.wal_beside(instance.data_dir, major)
-        if marked := column_marks.unknown_to(new, sessions.here(instance, until), until):
+        wal = place.new_wal_dir(instance.data_dir, major)
+        if marked := column_marks.unknown_to(new, sessions.connect_local(instance, until), until):
             detail = f"in {', '.join(marked)}"
             raise ServerError(
                 f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
@@ -81,20 +82,20 @@ class DataUpgrade:
             settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
             if trusted := parameter_check.in_force(programs.with_major(instance, major), PLUGINS, until):
                 settings[PLUGINS] = trusted  # without it the new version would not load the plugins of slots
-            more = [f"--waldir={wal}"] if wal else []
-            more += ["--allow-group-access"] if instance.data_dir.stat().st_mode & stat.S_IRGRP else []
-            owner = empty_data.make(new, major, settings, conn, until, more)
+            initdb_options = [f"--waldir={wal}"] if wal else []
+            initdb_options += ["--allow-group-access"] if instance.data_dir.stat().st_mode & stat.S_IRGRP else []
+            owner = empty_data.make(new, major, settings, conn, until, initdb_options)
         try:
             trial.require_socket(old)
         except ServerError as error:
             log.warning("pg_upgrade could not check the running server: %s", error)
         else:
-            if found := trial.check(old, new, owner, until):
-                raise NotBegun("pg_upgrade objects", detail=found.replace("\n", "; "))
+            if errors := trial.check(old, new, owner, until):
+                raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
         control = controldata.read(new)
         assert control is not None
-        known = {"owner": owner, "locks": settings[_LOCKS]}
-        place.mark(instance.data_dir, place.LIKE, file_versions.dumps(known))
+        old_server = {"owner": owner, "locks": settings[_LOCKS]}
+        place.mark(instance.data_dir, place.OLD_SERVER, file_versions.dumps(old_server))
         place.mark(instance.data_dir, place.IDENTIFIER, control.system_identifier)
         return control.system_identifier
 
@@ -104,7 +105,7 @@ class DataUpgrade:
         Returns where the old data are kept. Raises ServerError; the old data are then in place and complete.
         """
         instance = self.instance
-        if not place.prepared(instance.data_dir):
+        if not place.prepared_identifier(instance.data_dir):
             raise NotBegun("no upgrade of the data has been prepared")
         control = controldata.read(instance)
         if control is None or control.state != "shut down" or postmasters.find(instance) is not None:
@@ -113,7 +114,7 @@ class DataUpgrade:
             with files.writing(instance.data_dir):
                 begun = instance.clock.now()
                 place.mark(instance.data_dir, place.BEGUN)
-                new = self._run(until)
+                new = self._run_pg_upgrade(until)
                 log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - begun, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
                 _renew_slots(new)
@@ -124,24 +125,25 @@ class DataUpgrade:
             place.settle(instance)
             raise
 
-    def _run(self, until: Instant | None) -> Instance:
+    def _run_pg_upgrade(self, until: Instant | None) -> Instance:
         """Runs pg_upgrade. Returns the instance with the new data in its final place."""
-        instance, work = self.instance, place.work_of(self.instance.data_dir)
-        known = json.loads(files.read_own(work / place.LIKE) or "{}")
+        instance = self.instance
+        work = place.work_dir(self.instance.data_dir)
+        old_server = json.loads(files.read_own(work / place.OLD_SERVER) or "{}")
         major = files.known_major(work / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work / "data")
         hba = work / "pg_hba.conf"
         files.write(hba, "local all all trust\n", 0o600)  # by a socket that other users cannot reach
-        settings = {**_PLAIN, _LOCKS: known["locks"], "hba_file": str(hba)}
+        settings = {**_OLD_SERVER_SETTINGS, _LOCKS: old_server["locks"], "hba_file": str(hba)}
         settings["config_file"] = str(paths.main(instance))
-        words = [
+        options = [
             "--link",
             f"--old-options={' '.join(f'-c {name}={shlex.quote(value)}' for name, value in settings.items())}",
-            f"--jobs={min(_MOST_JOBS, os.cpu_count() or 1)}",
-            *(("--no-sync",) if major >= _NO_SYNC else ()),  # `place.sync` does it, in one go
+            f"--jobs={min(_MAX_JOBS, os.cpu_count() or 1)}",
+            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `place.sync` does it, in one go
         ]
-        done = trial.pg_upgrade(old, new, known["owner"], words, until, {})
+        done = trial.pg_upgrade(old, new, old_server["owner"], options, until, {})
         if not done.ok:
             raise ServerError("pg_upgrade failed", detail=trial.explain(done.lines, work).replace("\n", "; ") or done.quote)
         return new
@@ -162,7 +164,8 @@ class DataUpgrade:
         wal = new.wal_dir
         last = max(segments.names_in(wal))
         new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
-        former, name = control.last_timeline, f"{timeline:08X}.history"
+        former = control.last_timeline
+        name = f"{timeline:08X}.history"
         ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
         end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
         files.write(wal / name, ancestors + end, files.mode_below(new.data_dir))
@@ -174,10 +177,10 @@ class DataUpgrade:
         The cluster cannot return to them once the new version has accepted writes.
         """
         place.settle(self.instance)
-        found = place.kept(self.instance.data_dir)
-        for path in found:
+        former_dirs = place.former_data_dirs(self.instance.data_dir)
+        for path in former_dirs:
             place.remove(path)
-        return found
+        return former_dirs
 
 
 def _renew_slots(instance: Instance) -> None:
@@ -191,13 +194,13 @@ def _renew_slots(instance: Instance) -> None:
         return
     until = instance.after(_RENEWED_WITHIN)
     with (
-        trial.short_directory() as directory,
+        trial.socket_directory() as directory,
         trial.private_server(instance, directory, listening.read(instance).port, until),
     ):
-        open_ = sessions.here(instance, until, directory)
-        with open_("") as conn:
+        connect = sessions.connect_local(instance, until, directory)
+        with connect("") as conn:
             slots = conn.rows(_SLOTS, None, until)
-        for database, name, *kind in slots:
-            with open_(database) as conn:
-                conn.rows(_DROP, [name], until)
-                conn.rows(_CREATE, [name, *kind], until)
+        for database, name, *properties in slots:
+            with connect(database) as conn:
+                conn.rows(_DROP_SLOT, [name], until)
+                conn.rows(_CREATE_SLOT, [name, *properties], until)

@@ -10,7 +10,7 @@ from pgctl.primitives.clock import Clock
 
 Report = Callable[[UpgradeProgress], None]
 
-_EVERY = 2.0
+_REPORT_INTERVAL = 2.0
 """Seconds between two reports: each is a write to the DCS."""
 _CLONED = re.compile(r"(\d+)/(\d+) ")
 """The beginning of pg_basebackup's progress in every language, in kB."""
@@ -23,13 +23,14 @@ class Meter:
     clock: Clock
     report: Report = lambda _: None
     _progress: UpgradeProgress = UpgradeProgress()
-    _begun: float = 0.0
-    _reported: float = 0.0
+    _begun_at: float = 0.0
+    _reported_at: float = 0.0
 
     def begin(self, phase: str, *, tables: int = 0, size: int = 0) -> None:
-        """Begins a phase that has so many tables and bytes before it."""
+        """Begins a phase that has to process so many tables and bytes."""
         self._progress = UpgradeProgress(phase, tables_total=tables, bytes_total=size)
-        self._begun = self._reported = self.clock.now()
+        self._begun_at = self.clock.now()
+        self._reported_at = self._begun_at
         self.report(self._progress)
 
     def table_done(self, size: int) -> None:
@@ -37,17 +38,20 @@ class Meter:
         self.reach(self._progress.bytes + size)
 
     def read_clone(self, line: str) -> None:
-        """Takes a line of pg_basebackup."""
+        """Notes the progress that a line of pg_basebackup's output shows."""
         if found := _CLONED.match(line):
             self._progress = self._progress._replace(bytes_total=int(found[2]) * 1024)
             self.reach(int(found[1]) * 1024)
 
     def reach(self, size: int) -> None:
         """Notes that so many bytes are done."""
-        now, found = self.clock.now(), self._progress._replace(bytes=size)
-        done, total = (found.bytes, found.bytes_total) if found.bytes_total else (found.tables, found.tables_total)
-        left = math.ceil((now - self._begun) * max(0, total - done) / done) if done > 0 else 0
-        self._progress = found._replace(seconds_left=left)
-        if now >= self._reported + _EVERY:
-            self._reported = now
+        now = self.clock.now()
+        progress = self._progress._replace(bytes=size)
+        done, total = (
+            (progress.bytes, progress.bytes_total) if progress.bytes_total else (progress.tables, progress.tables_total)
+        )
+        left = math.ceil((now - self._begun_at) * max(0, total - done) / done) if done > 0 else 0
+        self._progress = progress._replace(seconds_left=left)
+        if now >= self._reported_at + _REPORT_INTERVAL:
+            self._reported_at = now
             self.report(self._progress)

@@ -27,36 +27,40 @@ from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
-IDENTIFIER, BEGUN, _COMPLETE = "identifier", "begun", "complete"
-"""Marks. IDENTIFIER: an empty cluster of the new version is ready. BEGUN: pg_upgrade may have changed something, which
-`settle` has to repair. _COMPLETE: all new data are on disk.
-"""
-COPY, _UNFINISHED = "copy", "unfinished"
+IDENTIFIER = "identifier"
+"""The mark that an empty cluster of the new version is ready. It holds that cluster's system identifier."""
+BEGUN = "begun"
+"""The mark that pg_upgrade may have changed something, which `settle` has to repair."""
+_COMPLETE = "complete"
+"""The mark that all new data are on disk."""
+COPY = "copy"
 """The mark of a copy of the new version's server, which this member has not switched to yet."""
-LIKE = "like.json"
+_UNFINISHED = "unfinished"
+"""The text of that mark until the copy is complete. Then it is the system identifier."""
+OLD_SERVER = "like.json"
 """A file in the upgrade's directory with what pg_upgrade needs to know about the stopped server."""
 BEGINNING = "pgctl.upgrade.json"
 """A file in data made by a live upgrade: where their subscriptions begin, and the previous system identifier."""
 
 
-def work_of(data_dir: Path) -> Path:
-    """The directory of the upgrade; `data` in it is the new data directory."""
+def work_dir(data_dir: Path) -> Path:
+    """Returns the directory of the upgrade. `data` in it is the new data directory."""
     return files.beside(data_dir, "upgrade")
 
 
 def new_data(data_dir: Path) -> Path:
-    return work_of(data_dir) / "data"
+    return work_dir(data_dir) / "data"
 
 
 def mark(data_dir: Path, name: str, text: str = "") -> None:
     """Writes a mark into the upgrade's directory. Raises ServerError."""
-    files.write(work_of(data_dir) / name, text)
+    files.write(work_dir(data_dir) / name, text)
 
 
-def _marked(data_dir: Path, name: str) -> str:
-    """The text of a mark; empty without it."""
+def _read_mark(data_dir: Path, name: str) -> str:
+    """Returns the text of a mark, which is empty if the mark is missing."""
     try:
-        return (work_of(data_dir) / name).read_text("ascii")
+        return (work_dir(data_dir) / name).read_text("ascii")
     except (OSError, ValueError):
         return ""
 
@@ -66,22 +70,22 @@ def _marked(data_dir: Path, name: str) -> str:
 
 def check(data_dir: Path, major: int) -> None:
     """Raises NotBegun if the new version's data could not replace the present ones."""
-    if (why := why_fixed(data_dir, major)) is not None:
+    if (why := why_not_replaceable(data_dir, major)) is not None:
         hint = "Use the other way, a live upgrade; or change this while the server is down."
         raise NotBegun(f'the data in "{data_dir}" cannot be upgraded in place', detail=why, hint=hint)
 
 
-def why_fixed(data_dir: Path, major: int | None) -> str | None:
-    """Why data of version `major` (None: of any version) could not replace the current data; None if they could."""
-    place = data_dir.resolve()
-    wal = place / "pg_wal"
-    for path in dict.fromkeys((place, wal, wal.resolve())):
+def why_not_replaceable(data_dir: Path, major: int | None) -> str | None:
+    """Returns why data of version `major` (None: of any version) could not replace the current data, or None."""
+    resolved_dir = data_dir.resolve()
+    wal = resolved_dir / "pg_wal"
+    for path in dict.fromkeys((resolved_dir, wal, wal.resolve())):
         if os.path.ismount(path):
             return f'"{path}" is a volume of its own, and cannot be renamed'
         if not os.access(path.parent, os.W_OK):
             return f'"{path.parent}" is not writable'
-    for path in tablespaces(place):
-        if path.is_relative_to(place):
+    for path in tablespaces(resolved_dir):
+        if path.is_relative_to(resolved_dir):
             return f'the tablespace "{path}" lies in the data directory'
         if major is None:
             return "it has tablespaces"  # any version may have left files there
@@ -90,25 +94,26 @@ def why_fixed(data_dir: Path, major: int | None) -> str | None:
     return None
 
 
-def tablespaces(place: Path) -> list[Path]:
-    """The places of a data directory's tablespaces."""
-    return [path for link, path in remove_data.linked_directories(place) if link.name != "pg_wal"]
+def tablespaces(resolved_dir: Path) -> list[Path]:
+    """Returns the locations of a data directory's tablespaces."""
+    return [path for link, path in remove_data.linked_directories(resolved_dir) if link.name != "pg_wal"]
 
 
-def wal_beside(data_dir: Path, major: int) -> Path | None:
-    """The place for the new version's WAL, beside the present one's; None: in its data directory."""
+def new_wal_dir(data_dir: Path, major: int) -> Path | None:
+    """Returns the directory for the new version's WAL, beside the present one; None if WAL is in the data directory."""
     present = remove_data.wal_elsewhere(data_dir)
     return None if present is None else present.with_name(f"{re.sub(r'[.]pg[0-9]+$', '', present.name)}.pg{major}")
 
 
-def prepared(data_dir: Path) -> str:
+def prepared_identifier(data_dir: Path) -> str:
     """The system identifier of prepared data of the new version; empty if there are none."""
-    return "" if (work_of(data_dir) / BEGUN).exists() else _marked(data_dir, IDENTIFIER)
+    return "" if (work_dir(data_dir) / BEGUN).exists() else _read_mark(data_dir, IDENTIFIER)
 
 
 def begin_copy(data_dir: Path) -> None:
     """Makes a place for a copy of another server's data. Raises ServerError, and OSError."""
-    work, wal = work_of(data_dir), remove_data.wal_elsewhere(data_dir)
+    work = work_dir(data_dir)
+    wal = remove_data.wal_elsewhere(data_dir)
     work.mkdir(mode=0o700)
     mark(data_dir, COPY, _UNFINISHED)
     new_data(data_dir).mkdir(mode=0o700)
@@ -118,9 +123,9 @@ def begin_copy(data_dir: Path) -> None:
         remove_data.remember_wal(new_data(data_dir), beside)
 
 
-def copied(data_dir: Path) -> str:
+def copy_identifier(data_dir: Path) -> str:
     """The system identifier of the copy, or "unfinished"; empty if there is no copy."""
-    return _marked(data_dir, COPY)
+    return _read_mark(data_dir, COPY)
 
 
 def former_identifier(data_dir: Path) -> str:
@@ -146,19 +151,20 @@ def exchange(data_dir: Path, now: Wall) -> Path:
     """Replaces the present data by the new version's, which are durable; returns where the old ones are kept. Raises
     ServerError.
     """
-    place, work = data_dir.resolve(), work_of(data_dir)
-    goal = files.beside(place, files.dated(f"pg{files.known_major(place)}", now))
-    with files.writing(place.parent):
+    resolved_dir = data_dir.resolve()
+    work = work_dir(data_dir)
+    kept_at = files.beside(resolved_dir, files.dated(f"pg{files.known_major(resolved_dir)}", now))
+    with files.writing(resolved_dir.parent):
         mark(data_dir, _COMPLETE)
-        place.rename(goal)
-        files.sync_directory(place.parent)
-        _take_place(place, work)
-    return goal
+        resolved_dir.rename(kept_at)
+        files.sync_directory(resolved_dir.parent)
+        _move_new_data_in(resolved_dir, work)
+    return kept_at
 
 
-def _take_place(place: Path, work: Path) -> None:
-    (work / "data").rename(place)
-    files.sync_directory(place.parent)
+def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
+    (work / "data").rename(resolved_dir)
+    files.sync_directory(resolved_dir.parent)
     shutil.rmtree(work)
 
 
@@ -170,23 +176,24 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
 
     Call it only while no upgrade is under way. With `keep_copy` a live upgrade may be. Raises ServerError.
     """
-    place, work = instance.data_dir.resolve(), work_of(instance.data_dir)
-    if not work.is_dir() or (keep_copy and copied(instance.data_dir) and not (work / _COMPLETE).exists()):
+    resolved_dir = instance.data_dir.resolve()
+    work = work_dir(instance.data_dir)
+    if not work.is_dir() or (keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE).exists()):
         return ""
-    for name in (IDENTIFIER, BEGUN, _COMPLETE, COPY, LIKE):
+    for name in (IDENTIFIER, BEGUN, _COMPLETE, COPY, OLD_SERVER):
         files.read_own(work / name)  # what a later release has begun is not for this one to repair
     begun = (work / BEGUN).exists()
-    with files.writing(place.parent):
+    with files.writing(resolved_dir.parent):
         if begun:
             _end_programs(instance, work)
-        if (work / _COMPLETE).exists() and (work / "data").is_dir() and not (place / "PG_VERSION").exists():
-            _take_place(place, work)
+        if (work / _COMPLETE).exists() and (work / "data").is_dir() and not (resolved_dir / "PG_VERSION").exists():
+            _move_new_data_in(resolved_dir, work)
         else:
-            _restore_control(place)
+            _restore_control(resolved_dir)
             discard(instance.data_dir)
     if not begun:
         return ""
-    major = str(files.known_major(place))
+    major = str(files.known_major(resolved_dir))
     log.warning("an upgrade was cut short: the data are those of PostgreSQL %s, and whole", major)
     return major
 
@@ -194,13 +201,14 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
 def _end_programs(instance: Instance, work: Path) -> None:
     """Ends pg_upgrade, which outlives a killed agent, and the servers that it started."""
     postmasters.end_all_in(instance, work)
-    left = postmasters.find(instance)
-    if left is not None and " -b " in postmasters.title(left.pid):  # as pg_upgrade alone starts it
-        postmasters.kill_tree(instance, left)
+    postmaster = postmasters.find(instance)
+    if postmaster is not None and " -b " in postmasters.title(postmaster.pid):  # as pg_upgrade alone starts it
+        postmasters.kill_tree(instance, postmaster)
 
 
-def _restore_control(place: Path) -> None:
-    control = place / files.PG_CONTROL
+def _restore_control(resolved_dir: Path) -> None:
+    """Renames pg_control back, which pg_upgrade has renamed to keep the old version from starting."""
+    control = resolved_dir / files.PG_CONTROL
     renamed = control.with_name("pg_control.old")
     if renamed.exists() and not control.exists():
         renamed.rename(control)
@@ -209,7 +217,8 @@ def _restore_control(place: Path) -> None:
 
 def discard(data_dir: Path) -> None:
     """Removes prepared data of the new version. Raises OSError."""
-    work, new = work_of(data_dir), new_data(data_dir)
+    work = work_dir(data_dir)
+    new = new_data(data_dir)
     staging.discard(new, tablespaces(data_dir.resolve()))
     if (new / "PG_VERSION").exists():
         major = files.known_major(new)
@@ -224,8 +233,8 @@ def discard(data_dir: Path) -> None:
 # --- the former version's data ------------------------------------------------------------------------------------------
 
 
-def kept(data_dir: Path) -> list[Path]:
-    """Data directories of former versions, oldest first."""
+def former_data_dirs(data_dir: Path) -> list[Path]:
+    """Returns the data directories that are kept of former versions, oldest first."""
     return [path for path in files.all_beside(data_dir, "pg[0-9][0-9]-*") if (path / "PG_VERSION").is_file()]
 
 
@@ -243,13 +252,15 @@ def remove(path: Path) -> None:
 
 # --- what else is in a data directory -----------------------------------------------------------------------------------
 
-_LEFT = re.compile(r"\..*|(pg_)?log|.*\.(pid|signal|unfinished|old)|backup_label.*|tablespace_map.*|current_logfiles|core.*")
+_NOT_CARRIED_OVER = re.compile(
+    r"\..*|(pg_)?log|.*\.(pid|signal|unfinished|old)|backup_label.*|tablespace_map.*|current_logfiles|core.*"
+)
 """Files that describe only the old server."""
 
 
 def carry_over(old: Path, new: Path) -> None:
     """Copies the operator's files and pgctl's own: configuration, certificates, the copy of the settings. Raises OSError."""
-    for entry in _others(old, new):
+    for entry in _files_to_carry_over(old, new):
         target = new / entry.name
         if entry.is_dir(follow_symlinks=False):
             shutil.copytree(entry, target, symlinks=True, copy_function=remove_data.link_or_copy)
@@ -258,10 +269,12 @@ def carry_over(old: Path, new: Path) -> None:
         shutil.copy2(entry, target, follow_symlinks=False)
 
 
-def _others(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
-    """Files that initdb does not make, and the configuration files."""
-    made = set(os.listdir(new))
+def _files_to_carry_over(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
+    """Yields the files that initdb does not make, and the configuration files."""
+    made_by_initdb = set(os.listdir(new))
     with os.scandir(old) as entries:
         for entry in entries:
-            if not _LEFT.fullmatch(entry.name) and (entry.name not in made or entry.name.endswith((".conf", ".opts"))):
+            if not _NOT_CARRIED_OVER.fullmatch(entry.name) and (
+                entry.name not in made_by_initdb or entry.name.endswith((".conf", ".opts"))
+            ):
                 yield entry

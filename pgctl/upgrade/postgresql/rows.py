@@ -12,12 +12,12 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds
 
-_SMALL = 1024**2
+_SMALL_TABLE_BYTES = 1024**2
 """Bytes up to which a table is compared as a whole."""
-_SAMPLE = 1000
-_TOLD_WITHIN = 2.0
+_SAMPLE_ROWS = 1000
+_STATISTICS_DELAY = 2.0
 """Seconds until the statistics include all writes, as sessions report them with a delay."""
-_LOOK_AGAIN = Seconds(0.1)
+_POLL_INTERVAL = Seconds(0.1)
 DIGEST = "SELECT count(*), sum(hashtextextended(ROW(t.*)::text, 0)) FROM {} t"
 """A bare `t` would mean the column, in a table that has one of that name."""
 
@@ -46,55 +46,65 @@ class Table(NamedTuple):
     @property
     def large(self) -> bool:
         """Whether reading the whole table would take long."""
-        return self.bytes > _SMALL
+        return self.bytes > _SMALL_TABLE_BYTES
 
 
 def tables(conn: Connection, until: Instant) -> tuple[Table, ...]:
-    """All tables whose changes are replicated. Raises ServerError."""
+    """Returns all tables whose changes are replicated. Raises ServerError."""
     return tuple(Table(name, size, latest or "") for name, size, latest in conn.rows(_TABLES, None, until))
 
 
 def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]:
-    """A value that is equal for equal rows in any order. Takes some ms. Raises ServerError."""
+    """Returns a value that is equal for equal rows in any order. Takes some milliseconds. Raises ServerError.
+
+    Of a large table it covers only the latest rows, and none if the table has no primary key.
+    """
     rows = f"ONLY {table.name}"
     if table.large:
         if not table.latest:
             return ()
-        rows = f"(SELECT * FROM {rows} ORDER BY {table.latest} LIMIT {_SAMPLE})"
+        rows = f"(SELECT * FROM {rows} ORDER BY {table.latest} LIMIT {_SAMPLE_ROWS})"
     return conn.row(DIGEST.format(rows), None, until)
 
 
-def same_number(
-    one: Connection, other: Connection, table: Table, clock: Clock, caught_up: Callable[[], None], until: Instant
+def same_row_count(
+    serving: Connection,
+    following: Connection,
+    table: Table,
+    clock: Clock,
+    wait_for_changes: Callable[[], None],
+    until: Instant,
 ) -> bool:
-    """Whether both have the same row count, apart from rows that clients write to `one` meanwhile. Reads the whole table.
+    """Whether both servers have the same row count, apart from the rows that clients write meanwhile.
 
-    `caught_up` returns once `other` has all that is committed by then. Raises ServerError.
+    Reads the whole table. `wait_for_changes` returns once `following` has all that is committed by then. Raises ServerError.
     """
-    before = _written(one, table, until)
+    before = _rows_written(serving, table, until)
     if before is None:
         return True
-    number = _number(one, table, until)
-    caught_up()
-    difference = abs(number - _number(other, table, until))
-    patience = clock.now() + _TOLD_WITHIN
-    while difference > (_written(one, table, until) or 0) - before:
-        if clock.now() > patience:
+    count = _count_rows(serving, table, until)
+    wait_for_changes()
+    difference = abs(count - _count_rows(following, table, until))
+    deadline = clock.now() + _STATISTICS_DELAY
+    while difference > (_rows_written(serving, table, until) or 0) - before:
+        if clock.now() > deadline:
             return False
-        clock.sleep(_LOOK_AGAIN)
+        clock.sleep(_POLL_INTERVAL)
     return True
 
 
-def _number(conn: Connection, table: Table, until: Instant) -> int:
+def _count_rows(conn: Connection, table: Table, until: Instant) -> int:
     return int(conn.row(f"SELECT count(*) FROM ONLY {table.name}", None, until)[0])
 
 
-def _written(conn: Connection, table: Table, until: Instant) -> int | None:
-    """How many rows clients have added and removed so far; None if they are not counted."""
+def _rows_written(conn: Connection, table: Table, until: Instant) -> int | None:
+    """Returns how many rows clients have inserted and deleted so far; None if track_counts is off."""
     found = conn.row(_WRITTEN, [table.name], until)[0]
     return None if found is None else int(found)
 
 
-def different(one: Connection, other: Connection, among: tuple[Table, ...], until: Instant) -> tuple[Table, ...]:
-    """The tables that differ. Raises ServerError."""
-    return tuple(table for table in among if digest(one, table, until) != digest(other, table, until))
+def differing_tables(
+    serving: Connection, following: Connection, candidates: tuple[Table, ...], until: Instant
+) -> tuple[Table, ...]:
+    """Returns those of `candidates` whose digests differ between the two servers. Raises ServerError."""
+    return tuple(table for table in candidates if digest(serving, table, until) != digest(following, table, until))

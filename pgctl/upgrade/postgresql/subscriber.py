@@ -12,28 +12,29 @@ from pgctl.primitives.units import Instant
 from pgctl.upgrade.objects import SUBSCRIPTION
 from pgctl.upgrade.postgresql import publisher, sessions
 from pgctl.upgrade.postgresql.publisher import Published
-from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.sessions import Connect
 
-_ALL = "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
-_OURS = f"{_ALL} AND subname = '{SUBSCRIPTION}'"
-_ENABLED = _OURS.replace("subname FROM", "subenabled FROM")
-_BEGIN = (
-    f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_OURS.replace('subname FROM', 'oid FROM')}) s"
+_SUBSCRIPTIONS = (
+    "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
 )
+_OWN_SUBSCRIPTION = f"{_SUBSCRIPTIONS} AND subname = '{SUBSCRIPTION}'"
+_ENABLED = _OWN_SUBSCRIPTION.replace("subname FROM", "subenabled FROM")
+_OWN_OID = _OWN_SUBSCRIPTION.replace("subname FROM", "oid FROM")
+_ADVANCE_ORIGIN = f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_OWN_OID}) s"
 _DROP_SLOTS = """SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE NOT temporary AND coalesce(database, current_database()) = current_database()"""
 _PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
 _WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subname = %s AND pid IS NOT NULL"
 
 
-def forget(open_: Open, until: Instant) -> None:
+def drop_inherited(connect: Connect, until: Instant) -> None:
     """Drops the slots and subscriptions that came with the copied data, without affecting the servers that use them.
 
     Prepared transactions are rolled back; each arrives from the serving server once it commits there. Until this has run,
     the server must have no logical replication workers. Raises ServerError.
     """
-    for _, conn in sessions.each(open_, until):
-        for (subscription,) in conn.rows(_ALL, None, until):
+    for _, conn in sessions.in_each_database(connect, until):
+        for (subscription,) in conn.rows(_SUBSCRIPTIONS, None, until):
             _drop(conn, str(subscription), until)
         conn.rows(f"DROP PUBLICATION IF EXISTS {publisher.PUBLICATION}", None, until)
         conn.rows(_DROP_SLOTS, None, until)
@@ -41,14 +42,14 @@ def forget(open_: Open, until: Instant) -> None:
             conn.rows(f"ROLLBACK PREPARED {transaction}", None, until)
 
 
-def subscribe(open_: Open, conninfo: Callable[[str], str], published: Published, until: Instant) -> None:
+def subscribe(connect: Connect, conninfo: Callable[[str], str], published: Published, until: Instant) -> None:
     """Follows each published database from the position on.
 
     May be repeated: a subscription then continues with the current connection string, whose password may be new. `conninfo`
     gives the connection string for a database. Raises ServerError.
     """
     for name in published.databases:
-        with open_(name) as conn:
+        with connect(name) as conn:
             enabled = conn.rows(_ENABLED, None, until)
             conn.keep_unlogged(until)  # there is a password in it
             if enabled:
@@ -57,11 +58,11 @@ def subscribe(open_: Open, conninfo: Callable[[str], str], published: Published,
                 conn.rows(
                     f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s PUBLICATION {publisher.PUBLICATION} "
                     "WITH (enabled = false, create_slot = false, copy_data = false, slot_name = %s)",
-                    [conninfo(name), publisher.slot_of(name)],
+                    [conninfo(name), publisher.slot_name(name)],
                     until,
                 )
             if enabled != [(True,)]:
-                conn.rows(_BEGIN, [lsns.show(published.position)], until)
+                conn.rows(_ADVANCE_ORIGIN, [lsns.show(published.position)], until)
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
 
 
@@ -74,25 +75,28 @@ def confirm_at_once(sessions: Iterable[Connection], until: Instant) -> None:
         conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} SET (synchronous_commit = 'local')", None, until)
 
 
-def workers(conn: Connection, until: Instant) -> frozenset[int]:
-    """The pids of the apply workers, one for each database. A failing one restarts every few seconds. Raises ServerError."""
+def apply_workers(conn: Connection, until: Instant) -> frozenset[int]:
+    """Returns the pids of the apply workers, one for each database. Raises ServerError.
+
+    A worker that fails is restarted every few seconds, with another pid.
+    """
     return frozenset(pid for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
 
 
-def anywhere(conn: Connection, until: Instant) -> bool:
+def has_subscription(conn: Connection, until: Instant) -> bool:
     """Whether any database has the subscription. Raises ServerError."""
     return bool(conn.rows("SELECT 1 FROM pg_subscription WHERE subname = %s", [SUBSCRIPTION], until))
 
 
-def end(conn: Connection, until: Instant) -> None:
+def unsubscribe(conn: Connection, until: Instant) -> None:
     """Ends the subscription in this database. The slot on the other server stays. Raises ServerError."""
-    if conn.rows(_OURS, None, until):
+    if conn.rows(_OWN_SUBSCRIPTION, None, until):
         _drop(conn, SUBSCRIPTION, until)
 
 
 def _drop(conn: Connection, subscription: str, until: Instant) -> None:
     """Drops the subscription without its slot, which PostgreSQL would otherwise drop on the publisher."""
     name = sql_names.quoted(subscription)
-    for what in (f"ALTER SUBSCRIPTION {name} DISABLE", f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"):
-        conn.rows(what, None, until)
+    for statement in (f"ALTER SUBSCRIPTION {name} DISABLE", f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"):
+        conn.rows(statement, None, until)
     conn.rows(f"DROP SUBSCRIPTION {name}", None, until)

@@ -29,23 +29,23 @@ from pgctl.upgrade.postgresql import column_marks, empty_data, sessions
 log = logging.getLogger(__name__)
 
 _ERROR = re.compile(r"\b(error|ERROR|FATAL|PANIC): ")
-_REST = 15.0
+_RESERVED_FOR_REPORT = 15.0
 """Seconds reserved for the rest of the report."""
-_KEPT_ERRORS = 3
-_KEPT = 20
+_MAX_ERRORS = 3
+_MAX_LINES = 20
 """The most lines shown of each list that pg_upgrade writes, and the most refused DDL statements."""
 _OPTIONS = "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
-_TOO_MANY = """
+_TOO_MANY_TABLES = """
 SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_setting('max_connections')::int / 4
 FROM pg_class WHERE relkind IN ('r', 'p')"""
 """pg_dump locks all tables of a database at once, which must leave enough locks for clients."""
 _IN_EVERY_CLUSTER = ("postgres", "template1")
 _ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
-_FAULT = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
+_STATEMENT_ERROR = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
 
 
-def objections(
-    found: HostReport, old: Instance, new: Instance, major: int, preload: str, conn: Connection, until: Instant
+def add_trial_results(
+    report: HostReport, old: Instance, new: Instance, major: int, preload: str, conn: Connection, until: Instant
 ) -> HostReport:
     """Adds what pg_upgrade objects to, and what it would fail at. `conn` is a session on the running primary.
 
@@ -53,14 +53,16 @@ def objections(
     """
     try:
         require_socket(old)
-        with without_data(new) as empty:
+        with temporary_instance(new) as empty:
             settings = {"shared_preload_libraries": preload} if preload else {}
             owner = empty_data.make(empty, major, settings, conn, until)
-            found = replace(found, pg_upgrade=check(old, empty, owner, until))
-            in_time = Instant(until - _REST)  # with very many tables, give up this test and keep the rest
-            return replace(found, refused=refused(old, empty, owner, conn, in_time))
+            report = replace(report, pg_upgrade=check(old, empty, owner, until))
+            restore_until = Instant(
+                until - _RESERVED_FOR_REPORT
+            )  # with very many tables, give up this test and keep the rest
+            return replace(report, refused=rejected_ddl(old, empty, owner, conn, restore_until))
     except ServerError as error:
-        return replace(found, not_run=error.failure)
+        return replace(report, not_run=error.failure)
 
 
 def require_socket(old: Instance) -> None:
@@ -86,23 +88,23 @@ def pg_upgrade(
     """Runs pg_upgrade from `old` to `new`, in the parent directory of the new data. Raises ServerError."""
     programs = (f"--old-bindir={old.section.bin_dir}", f"--new-bindir={new.section.bin_dir}")
     data = (f"--old-datadir={old.data_dir.resolve()}", f"--new-datadir={new.data_dir}")
-    with short_directory() as sockets:
+    with socket_directory() as sockets:
         return new.run(
             ["pg_upgrade", *programs, *data, f"--username={owner}", f"--socketdir={sockets}", *words],
             until,
-            variables={**variables, **_session(old)},
+            variables={**variables, **_session_environment(old)},
             on_line=lambda line: log.debug("pg_upgrade: %s", line.strip()),
             cancelled=new.cancelled,
             cwd=new.data_dir.parent,
         )
 
 
-def _session(old: Instance) -> dict[str, str]:
+def _session_environment(old: Instance) -> dict[str, str]:
     """The environment in which the settings of a database or role do not hinder PostgreSQL's programs."""
     return {"PGOPTIONS": own_sessions.options(files.known_major(old.data_dir))}
 
 
-def short_directory() -> tempfile.TemporaryDirectory[str]:
+def socket_directory() -> tempfile.TemporaryDirectory[str]:
     """A private temporary directory for sockets, whose paths are limited to 107 bytes."""
     return tempfile.TemporaryDirectory(prefix="pgctl-", ignore_cleanup_errors=True)
 
@@ -128,12 +130,12 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
 
 
 @contextmanager
-def without_data(new: Instance) -> Iterator[Instance]:
+def temporary_instance(new: Instance) -> Iterator[Instance]:
     """Yields an instance with a temporary data directory that does not exist yet.
 
     Afterwards it kills any server that an interrupted pg_upgrade left there, and removes the directory.
     """
-    with short_directory() as scratch:
+    with socket_directory() as scratch:
         empty = new.at(f"{scratch}/new")
         try:
             yield empty
@@ -142,26 +144,26 @@ def without_data(new: Instance) -> Iterator[Instance]:
 
 
 def explain(lines: Sequence[str], scratch: Path) -> str:
-    """The output of pg_upgrade's last check, which is the failed one, with the content of each file that it names.
+    """Returns the output of pg_upgrade's last check, which is the failed one, with the content of each file that it names.
 
     If a later step failed, returns the errors in that step's log instead.
     """
     logs = re.findall(rf'"({re.escape(str(scratch))}[^"]*\.log)"', "".join(lines))
     if logs and (errors := [line for line in (files.read_text(Path(logs[-1])) or "").splitlines() if _ERROR.search(line)]):
-        return "\n".join(errors[-_KEPT_ERRORS:])
-    begin = max((place for place, line in enumerate(lines) if line.startswith(("Checking", "Performing"))), default=0)
-    said = []
-    for line in (" ".join(line.split()) for line in lines[begin:]):
+        return "\n".join(errors[-_MAX_ERRORS:])
+    last_step = max((number for number, line in enumerate(lines) if line.startswith(("Checking", "Performing"))), default=0)
+    explanation = []
+    for line in (" ".join(line.split()) for line in lines[last_step:]):
         if line.startswith(str(scratch)):
             listed = (files.read_text(Path(line)) or "").splitlines()
-            said += [" ".join(each.split()) for each in listed[:_KEPT]]
+            explanation += [" ".join(each.split()) for each in listed[:_MAX_LINES]]
         elif line and line != "Failure, exiting" and not line.endswith(" ok"):
-            said.append(line)
-    return "\n".join(said)
+            explanation.append(line)
+    return "\n".join(explanation)
 
 
 @dataclass(slots=True)
-class _Restoring:
+class _RestoreErrors:
     """Collects the errors of psql and pg_restore, line by line. `entry` is the object being restored."""
 
     entry: str
@@ -171,51 +173,60 @@ class _Restoring:
     def read(self, line: str) -> None:
         if entry := _ENTRY.search(line):
             self.entry = entry[1]
-        elif (error := _FAULT.search(line)) and not self._follows(error[1]):
+        elif (error := _STATEMENT_ERROR.search(line)) and not self._is_consequence(error[1]):
             self.refused.setdefault(self.entry, error[1])
 
-    def _follows(self, error: str) -> bool:
+    def _is_consequence(self, error: str) -> bool:
         """Whether the error only results from an object that was refused earlier."""
         return any(error.endswith(f'{name.split(" ")[-1]}" does not exist') for name in self.refused)
 
 
-def refused(old: Instance, empty: Instance, owner: str, conn: Connection, until: Instant) -> tuple[str, ...]:
-    """The DDL statements that `empty`, which has an empty data directory, rejects, each with its database and the reason.
+def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, until: Instant) -> tuple[str, ...]:
+    """Restores the schema into `empty`, and returns the DDL that it rejects, each with its database and the reason.
 
-    `conn`: a session on the running server. Raises ServerError when they could not be tried.
+    `conn` is a session on the running server. Raises ServerError if the schema could not be tried.
     """
-    scratch, names = empty.data_dir.parent, [str(name) for (name,) in conn.rows(sessions.DATABASES, None, until)]
-    if conn.row(_TOO_MANY, None, until)[0]:
+    scratch = empty.data_dir.parent
+    names = [str(name) for (name,) in conn.rows(sessions.DATABASES, None, until)]
+    if conn.row(_TOO_MANY_TABLES, None, until)[0]:
         raise ServerError("there are too many tables to lock them while clients work", hint="Try the upgrade on a copy.")
-    source, dump = listening.read(old), str(scratch / "definitions")
+    source = listening.read(old)
+    dump = str(scratch / "definitions")
     with login.files_for([("*", source.port)], old.section.superuser) as credentials:
-        there = {"PGHOST": str(source.socket_directory), "PGPORT": str(source.port), "PGUSER": owner, **credentials}
-        here = {"PGHOST": str(scratch), "PGPORT": str(source.port), "PGUSER": owner, "PGDATABASE": "template1"}
+        on_old_server = {"PGHOST": str(source.socket_directory), "PGPORT": str(source.port), "PGUSER": owner, **credentials}
+        on_empty_server = {"PGHOST": str(scratch), "PGPORT": str(source.port), "PGUSER": owner, "PGDATABASE": "template1"}
 
-        def call(variables: Mapping[str, str], program: str, *words: str, restoring: _Restoring | None = None) -> None:
+        def call(variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None) -> None:
             done = empty.run(
-                [program, *words],
+                [program, *options],
                 until,
-                variables={**variables, **_session(old)},
-                on_line=restoring.read if restoring else run.ignore,
+                variables={**variables, **_session_environment(old)},
+                on_line=errors.read if errors else run.ignore,
                 cancelled=empty.cancelled,
                 cwd=scratch,
             )
-            if not done.ok and not (restoring and restoring.refused):
+            if not done.ok and not (errors and errors.refused):
                 raise ServerError(f"{program} failed", detail=done.quote)
 
         with private_server(empty, str(scratch), source.port, until):
-            words = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump}")
-            restoring = _Restoring("roles")
-            call(there, "pg_dumpall", "--roles-only", "--no-role-passwords", *words)
-            call(here, "psql", "--no-psqlrc", "--quiet", f"--file={dump}", restoring=restoring)
-            found = [f"{entry}: {why}" for entry, why in restoring.refused.items()]
+            options = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump}")
+            errors = _RestoreErrors("roles")
+            call(on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *options)
+            call(on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={dump}", errors=errors)
+            rejected = [f"{entry}: {why}" for entry, why in errors.refused.items()]
             for name in names:
-                restoring = _Restoring(f"DATABASE {name}")
-                call(there | {"PGDATABASE": name}, "pg_dump", "--schema-only", "--no-blobs", "--format=custom", *words)
+                errors = _RestoreErrors(f"DATABASE {name}")
+                call(
+                    on_old_server | {"PGDATABASE": name},
+                    "pg_dump",
+                    "--schema-only",
+                    "--no-blobs",
+                    "--format=custom",
+                    *options,
+                )
                 column_marks.remove_from_dump(Path(dump))  # a check of their own says which method they prevent
                 create = ("--clean", "--create") if name in _IN_EVERY_CLUSTER else ("--create",)
                 maintenance = "postgres" if name == "template1" else "template1"
-                call(here, "pg_restore", "--verbose", *create, f"--dbname={maintenance}", dump, restoring=restoring)
-                found += [f"{entry} in {name}: {why}" for entry, why in restoring.refused.items()]
-    return tuple(found[:_KEPT])
+                call(on_empty_server, "pg_restore", "--verbose", *create, f"--dbname={maintenance}", dump, errors=errors)
+                rejected += [f"{entry} in {name}: {why}" for entry, why in errors.refused.items()]
+    return tuple(rejected[:_MAX_LINES])

@@ -15,9 +15,9 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import SUBSCRIPTION
 
-_EVERY = Seconds(1.0)
-_STRIKES = 10
-_FORGIVEN_AFTER = 3600.0
+_POLL_INTERVAL = Seconds(1.0)
+_MAX_STRIKES = 10
+_HEALTHY_AFTER = 3600.0
 """Seconds that one worker must run to count as sound, if there is nothing for it to apply."""
 _ANSWER_WITHIN = Seconds(60.0)
 _WORKERS = f"""
@@ -25,7 +25,7 @@ SELECT d.datname, w.pid, o.remote_lsn::text FROM pg_subscription s JOIN pg_datab
 LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
 LEFT JOIN pg_replication_origin_status o ON o.external_id = 'pg_' || s.oid
 WHERE s.subname = '{SUBSCRIPTION}'"""
-_END_INTRUDERS = f"""
+_END_BLOCKING_CLIENTS = f"""
 SELECT usename, wait_event = 'SyncRep', pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WHERE subname = '{SUBSCRIPTION}')
   AND NOT starts_with(application_name, 'pgctl ') AND (wait_event = 'SyncRep' OR pid IN (
@@ -43,10 +43,12 @@ class Worker(NamedTuple):
     strikes: int = 0
 
     def after(self, last: "Worker") -> "Worker":
-        """This reading, with what the earlier ones add."""
-        steady = self.pid is not None and self.pid == last.pid
-        sound = self.applied != last.applied or (steady and self.since - last.since > _FORGIVEN_AFTER)
-        return self._replace(since=last.since if steady else self.since, strikes=0 if sound else last.strikes + (not steady))
+        """Returns this reading with the age and the strikes that follow from the `last` one."""
+        is_same_process = self.pid is not None and self.pid == last.pid
+        is_healthy = self.applied != last.applied or (is_same_process and self.since - last.since > _HEALTHY_AFTER)
+        since = last.since if is_same_process else self.since
+        strikes = last.strikes if is_same_process else last.strikes + 1
+        return self._replace(since=since, strikes=0 if is_healthy else strikes)
 
 
 @dataclass
@@ -56,22 +58,23 @@ class Watch:
     instance: Instance
     conn: Connection
     _workers: dict[str, Worker] = field(default_factory=dict)
-    _due: float = 0.0
+    _next_poll_at: float = 0.0
 
     def poll(self) -> None:
         """Raises ServerError if replication has stopped, or a client has written here. Asks the server once a second."""
-        now, until = self.instance.clock.now(), self.instance.after(_ANSWER_WITHIN)
-        if now < self._due:
+        now = self.instance.clock.now()
+        until = self.instance.after(_ANSWER_WITHIN)
+        if now < self._next_poll_at:
             return
-        self._due = now + _EVERY
-        self._end_intruders(until)
-        found = {str(name): Worker(pid, applied, now) for name, pid, applied in self.conn.rows(_WORKERS, None, until)}
-        self._workers = {name: each.after(self._workers.get(name, each)) for name, each in found.items()}
-        if failing := [name for name, each in self._workers.items() if each.strikes >= _STRIKES]:
-            raise stopped(self.instance, f"logical replication has stopped in {', '.join(failing)}")
+        self._next_poll_at = now + _POLL_INTERVAL
+        self._end_blocking_clients(until)
+        readings = {str(name): Worker(pid, applied, now) for name, pid, applied in self.conn.rows(_WORKERS, None, until)}
+        self._workers = {name: worker.after(self._workers.get(name, worker)) for name, worker in readings.items()}
+        if failing := [name for name, worker in self._workers.items() if worker.strikes >= _MAX_STRIKES]:
+            raise replication_error(self.instance, f"logical replication has stopped in {', '.join(failing)}")
 
-    def _end_intruders(self, until: Instant) -> None:
-        if writers := sorted({str(role) for role, wrote, _ in self.conn.rows(_END_INTRUDERS, None, until) if wrote}):
+    def _end_blocking_clients(self, until: Instant) -> None:
+        if writers := sorted({str(role) for role, wrote, _ in self.conn.rows(_END_BLOCKING_CLIENTS, None, until) if wrote}):
             raise ServerError(
                 "a client wrote to the server that only follows, and got no acknowledgement",
                 detail=f"as {', '.join(writers)}",
@@ -79,7 +82,9 @@ class Watch:
             )
 
 
-def stopped(instance: Instance, message: str, hint: str = "The server log of the subscriber says why.") -> ServerError:
-    """The error for apply workers that fail, in their own words if the server log has them, and else with `hint`."""
+def replication_error(
+    instance: Instance, message: str, hint: str = "The server log of the subscriber says why."
+) -> ServerError:
+    """Returns the error for failing apply workers. It quotes the server log if that says why, and else has `hint`."""
     quoted = complaints.worker_error(Tail().read(instance))
     return ServerError(message, detail=quoted) if quoted else ServerError(message, hint=hint)

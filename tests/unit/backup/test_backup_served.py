@@ -25,7 +25,7 @@ SERVED = (Serving(1, 0), Serving(2, 100), Serving(4, 200), Serving(5, 300))
 
 
 def followed(to, known=SERVED, files=FILES, backups=()):
-    line = served.line_at(Goal(datetime.fromtimestamp(to, UTC), FILES[5], known), backups, files.get)
+    line = served.history_at_target(Goal(datetime.fromtimestamp(to, UTC), FILES[5], known), backups, files.get)
     assert line is None or line == FILES[line.timeline]
     return line and line.timeline
 
@@ -53,4 +53,7 @@ def test_what_the_dcs_knows():
         Event(at, "failover", timeline=6, failed="x"),
     )
     history = History((HistoryLine(1, 10, "after LSN"), HistoryLine(3, 11, PROMOTED, at)), True)
-    assert served.known(Cluster("prod", history=history, event_history=EventHistory(events))) == ((4, 100), (2, 100))
+    assert served.served_timelines(Cluster("prod", history=history, event_history=EventHistory(events))) == (
+        (4, 100),
+        (2, 100),
+    )

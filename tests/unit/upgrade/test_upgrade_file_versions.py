@@ -11,14 +11,14 @@ from tests.released_files import LINE, OBJECT, OF_UPGRADE, RELEASED, instance
 DEFINITIONS = {"shop": {"table public.t": "0" * 32}, "": {"role postgres": "1" * 32}}
 READ = {
     "data/pgctl.upgrade.json": (
-        lambda at: (*build.beginning(instance(at)), place.former_identifier(at / "data")),
+        lambda at: (*build.read_start(instance(at)), place.former_identifier(at / "data")),
         (50331648, ("postgres", "shop"), "7001"),
     ),
-    "data/pgctl.definitions.json": (lambda at: build.known_definitions(instance(at)).databases, DEFINITIONS),
+    "data/pgctl.definitions.json": (lambda at: build.read_schema(instance(at)).databases, DEFINITIONS),
 }
 LATER = {
-    "data/pgctl.upgrade.json": (OBJECT, lambda at: build.beginning(instance(at))),
-    "data/pgctl.definitions.json": (OBJECT, lambda at: build.known_definitions(instance(at))),
+    "data/pgctl.upgrade.json": (OBJECT, lambda at: build.read_start(instance(at))),
+    "data/pgctl.definitions.json": (OBJECT, lambda at: build.read_schema(instance(at))),
     "data.upgrade/like.json": (OBJECT, lambda at: place.settle(instance(at))),
     "data.upgrade/begun": (LINE, lambda at: place.settle(instance(at))),
 }
@@ -32,8 +32,8 @@ def test_every_released_form_is_read(form, tmp_path):
 
 def test_what_is_written_today_has_the_newest_form(tmp_path):
     (data := tmp_path / "data").mkdir()
-    build.remember_definitions(instance(tmp_path), DEFINITIONS)
-    build.remember_beginning(instance(tmp_path), build.Published(50331648, ("postgres", "shop")), "7001")
+    build.record_schema(instance(tmp_path), DEFINITIONS)
+    build.record_start(instance(tmp_path), build.Published(50331648, ("postgres", "shop")), "7001")
     for name in OF_UPGRADE:
         assert (data / name).read_text() == (RELEASED / "format-4/data" / name).read_text()
 

@@ -46,7 +46,8 @@ def size(links: tuple[Path, ...]) -> int:
     """The size of the combined backup in bytes. A partial file counts with at least its size in the previous backup."""
     sizes: dict[str, int] = {}
     for place in links:
-        former, sizes = sizes, {}
+        former = sizes
+        sizes = {}
         for path, listed in _FILE.findall(files.read_text(place / MANIFEST) or ""):
             whole = _PART.sub("/", path)
             sizes[whole] = max(int(listed), former.get(whole, 0)) if whole != path else int(listed)

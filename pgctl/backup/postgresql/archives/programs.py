@@ -144,10 +144,13 @@ def _of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
     identifiers = {row.get("id"): json_values.integer(row.get("system-id")) for row in json_values.rows(stanza.get("db"))}
     for row in json_values.rows(stanza.get("backup")):
         part = {key: json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")}
-        label, segment = json_values.text(row.get("label")), json_values.text(part["archive"].get("stop"))
-        end, ended = json_values.text(part["lsn"].get("stop")), json_values.integer(part["timestamp"].get("stop"))
+        label = json_values.text(row.get("label"))
+        segment = json_values.text(part["archive"].get("stop"))
+        end = json_values.text(part["lsn"].get("stop"))
+        ended = json_values.integer(part["timestamp"].get("stop"))
         if label and segment and end and ended and not json_values.flag(row.get("error")):
-            identifier, size = identifiers.get(part["database"].get("id")), json_values.number(part["info"].get("size"))
+            identifier = identifiers.get(part["database"].get("id"))
+            size = json_values.number(part["info"].get("size"))
             start = lsns.parse(json_values.text(part["lsn"].get("start")) or "0/0")
             # pgBackRest reports whole seconds.
             yield Backup(label, ended + 1, int(segment[:8], 16), lsns.parse(end), size, str(identifier or ""), start)
@@ -223,10 +226,12 @@ def barman(section: Mapping[str, object]) -> Barman | None:
 def _read(label: str, shown: object) -> Iterator[Backup]:
     about = json_values.fields(shown)
     base = json_values.fields(about.get("base_backup_information"))
-    end, ended = json_values.text(base.get("end_lsn")), json_values.integer(base.get("end_time_timestamp"))
+    end = json_values.text(base.get("end_lsn"))
+    ended = json_values.integer(base.get("end_time_timestamp"))
     if end and ended:
         sizes = (about.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
         size = next(filter(None, map(json_values.integer, sizes)), 0)  # the first is there from 3.11 on, the second before
-        timeline, identifier = json_values.number(base.get("timeline")), str(about.get("system_id") or "")
+        timeline = json_values.number(base.get("timeline"))
+        identifier = str(about.get("system_id") or "")
         start = lsns.parse(json_values.text(base.get("begin_lsn")) or "0/0")
         yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier, start)  # Barman reports whole seconds

@@ -45,7 +45,8 @@ class Fetcher:
 
         The command's output is dropped, as it may hold a secret.
         """
-        instance, path = self.instance, self.file
+        instance = self.instance
+        path = self.file
         files.remove_if_there(path)
         text = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
         cwd = instance.data_dir if instance.data_dir.is_dir() else self.place

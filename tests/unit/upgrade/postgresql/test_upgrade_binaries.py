@@ -102,7 +102,7 @@ def test_an_objection_comes_with_the_list_that_pg_upgrade_wrote(tmp_path: Path) 
 
 def test_a_server_that_pg_upgrade_left_ends_with_its_data(instance: Instance, tmp_path: Path) -> None:
     server = shutil.copy("/bin/sleep", tmp_path / "postgres")
-    with trial.without_data(instance) as empty:
+    with trial.temporary_instance(instance) as empty:
         empty.data_dir.mkdir()
         left = subprocess.Popen([server, "60"], cwd=empty.data_dir)
         lines = (left.pid, empty.data_dir, int(time.time()), 5432, "", "", "", "ready")
@@ -139,7 +139,7 @@ def test_pg_upgrade_gets_an_empty_server_like_the_old_one(instance: Instance, tm
         (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n", encoding="utf-8")
         (tmp_path / name).chmod(0o755)
     until = Instant(instance.clock.now() + 10)
-    found = trial.objections(HostReport(), instance, new, 17, "pgaudit", Session(), until)
+    found = trial.add_trial_results(HostReport(), instance, new, 17, "pgaudit", Session(), until)
     said = found.pg_upgrade or ""
     assert "too many tables" in str(found.not_run)
     assert f"--old-datadir={instance.data_dir} " in said and "--old-port=5433" in said and "--check" in said

@@ -12,6 +12,6 @@ data = data_directory.data
 
 def test_a_former_version_is_removed_with_all_that_came_along(data):
     kept = set_aside.rename(data, "it has been upgraded", NOW, "pg15")
-    assert place.kept(data) == [kept]
+    assert place.former_data_dirs(data) == [kept]
     place.remove(kept)
     assert sorted(os.listdir(data.parent)) == ["data", "space", "wal"] and os.listdir(data.parent / "space") == ["PG_13_1"]
