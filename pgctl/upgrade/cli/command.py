@@ -154,7 +154,7 @@ def _major(
     hint += _OTHER_WAY if live and not checks.blockers(found, Way.IN_PLACE) else ""
     _agree(context, plan, major.title(reading), "nothing was upgraded", hint, force=force)
     parts = major.assign(cluster, reading)
-    request = Upgrade(reading.to, way, parts.first, parts.copies, kept) if live else Upgrade(reading.to, way)
+    request = Upgrade(reading.to, way, parts.new_primary, parts.copies, kept) if live else Upgrade(reading.to, way)
     major_run.request(context, cluster, operations.UPGRADE, request)
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 

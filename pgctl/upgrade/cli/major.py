@@ -109,9 +109,9 @@ def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
 def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle], keep: bool = False) -> Forecast:
     """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` allows a rollback."""
     leader, parts = reading.leader, assign(cluster, reading)
-    first, took = parts.first or "A standby", show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
+    first, took = parts.new_primary or "A standby", show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
     size = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
-    others = [member for member in standbys(cluster) if member.name != parts.first]
+    others = [member for member in standbys(cluster) if member.name != parts.new_primary]
     late = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))
     steps = [
         f"{first} gets PostgreSQL {reading.to} and catches up by logical replication, while {leader} serves.",
@@ -139,7 +139,7 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
         loss = LOSS_UNTIL_COPIED
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
-    problems = _problems(cluster, found, Way.LIVE, parts.copies, parts.first)
+    problems = _problems(cluster, found, Way.LIVE, parts.copies, parts.new_primary)
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
 

@@ -11,10 +11,10 @@ from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 
 
 def show_plan(view: ReadView) -> str:
-    found = view.cluster.upgrade
-    if not found.to:
+    upgrade = view.cluster.upgrade
+    if not upgrade.to:
         return "none was ever requested"
-    return f"that to PostgreSQL {found.to} is {found.step}" + (f": {found.fault}" if found.fault else "")
+    return f"that to PostgreSQL {upgrade.to} is {upgrade.step}" + (f": {upgrade.fault}" if upgrade.fault else "")
 
 
 @fact("an upgrade in place can still be given up", "no upgrade can be given up", show_plan)
@@ -36,7 +36,7 @@ def upgraded_here(view: ReadView) -> bool:
 
 @fact("this member is to get the new major version first", "this member is not about to get a new major version", show_plan)
 def to_be_upgraded_first(view: ReadView) -> bool:
-    return live.is_first(view) and view.cluster.upgrade.step == Step.PUBLISHED
+    return live.is_new_primary(view) and view.cluster.upgrade.step == Step.PUBLISHED
 
 
 @fact(
@@ -45,12 +45,12 @@ def to_be_upgraded_first(view: ReadView) -> bool:
     show_plan,
 )
 def follows_former_version(view: ReadView) -> bool:
-    return live.is_first(view) and in_place.made_live(view)
+    return live.is_new_primary(view) and in_place.is_built_by_live_upgrade(view)
 
 
 @fact("a step of the live upgrade has failed here", "no step of a live upgrade has failed here")
 def live_upgrade_failed(view: ReadView) -> bool:
-    return (live.is_first(view) or live.clones_here(view)) and live.failure(view) is not None
+    return (live.is_new_primary(view) or live.is_to_clone(view)) and live.job_failure(view) is not None
 
 
 @fact("the new major version is being cloned here", "no new major version is being cloned here")
@@ -64,7 +64,7 @@ def cloning_new_version(view: View) -> bool:
     show_plan,
 )
 def clone_wanted(view: ReadView) -> bool:
-    return live.clones_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
+    return live.is_to_clone(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
 
 
 @fact("there is a clone of the new major version here", "there is no clone of the new major version here")
@@ -80,9 +80,9 @@ def has_clone_of_new_version(view: ReadView) -> bool:
 def clone_needs_a_step(view: ReadView) -> bool:
     if live_upgrade_failed(view):
         return True
-    if live.clones_here(view):
-        known = view.me in view.cluster.upgrade.copied and live.has_clone(view)
-        return view.server.phase is Phase.STANDBY and not known
+    if live.is_to_clone(view):
+        is_cloned_and_recorded = view.me in view.cluster.upgrade.copied and live.has_clone(view)
+        return view.server.phase is Phase.STANDBY and not is_cloned_and_recorded
     return live.clone_left_over(view)
 
 
@@ -91,8 +91,8 @@ def clone_needs_a_step(view: ReadView) -> bool:
     "the server was not shut down for a new major version",
 )
 def handed_over_to_new_version(view: ReadView) -> bool:
-    found = live.open_plan(view)
-    return found.open and not found.fault and live.done(view, HandOverUpgrade)
+    upgrade = live.open_plan(view)
+    return upgrade.open and not upgrade.fault and live.has_succeeded(view, HandOverUpgrade)
 
 
 @fact(
@@ -102,8 +102,8 @@ def handed_over_to_new_version(view: ReadView) -> bool:
 )
 def about_to_lead_new_version(view: ReadView) -> bool:
     """This lasts only a moment: the former leader has stopped its server, and its data is no longer the cluster's."""
-    found = live.open_plan(view)
-    return found.step == Step.UPGRADED and found.new_primary == view.me and view.cluster.leader_name == found.leader
+    upgrade = live.open_plan(view)
+    return upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me and view.cluster.leader_name == upgrade.leader
 
 
 @fact(
@@ -112,8 +112,8 @@ def about_to_lead_new_version(view: ReadView) -> bool:
     show_plan,
 )
 def keeps_former_version(view: ReadView) -> bool:
-    found = view.cluster.upgrade
-    return found.keeper == view.me and view.server.system_identifier == found.old
+    upgrade = view.cluster.upgrade
+    return upgrade.keeper == view.me and view.server.system_identifier == upgrade.old
 
 
 @fact(
@@ -123,16 +123,18 @@ def keeps_former_version(view: ReadView) -> bool:
 )
 def upgrade_needs_a_step(view: ReadView) -> bool:
     """A switchover does not wait until what an upgrade has left is removed: the next leader does that."""
-    found = view.cluster.upgrade
-    if found.open and not (found.revocable and found.fault):
+    upgrade = view.cluster.upgrade
+    if upgrade.open and not (upgrade.revocable and upgrade.fault):
         return True
-    left = found.open or rollback.is_over(view) or rollback.stalled(view) or in_place.prepared_in_vain(view)
-    return left and not failover_requests.due(view)
+    needs_cleanup = (
+        upgrade.open or rollback.is_over(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
+    )
+    return needs_cleanup and not failover_requests.due(view)
 
 
 @fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)
 def upgrade_job_needless(view: ReadView) -> bool:
-    return live.needless(view) is not None
+    return live.why_job_is_needless(view) is not None
 
 
 # --- the fallback -------------------------------------------------------------------------------------------------------
@@ -154,14 +156,14 @@ def may_acquire_lock(view: View) -> bool:
     show_plan,
 )
 def new_version_lost(view: ReadView) -> bool:
-    return fallback.awaited_in_vain(view)
+    return fallback.is_new_version_lost(view)
 
 
 @fact("the cluster falls back to the major version here", "the cluster does not fall back to this member", show_plan)
 def falls_back_here(view: ReadView) -> bool:
-    return fallback.under_way(view) and view.cluster.upgrade.new_primary == view.me
+    return fallback.is_under_way(view) and view.cluster.upgrade.new_primary == view.me
 
 
 @fact("the cluster falls back to a member that is present", "the cluster falls back to no member that is present", show_plan)
 def fallback_awaited(view: ReadView) -> bool:
-    return fallback.under_way(view) and view.cluster.member(view.cluster.upgrade.new_primary) is not None
+    return fallback.is_under_way(view) and view.cluster.member(view.cluster.upgrade.new_primary) is not None

@@ -35,112 +35,122 @@ from pgctl.upgrade.rules import parts
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
 from pgctl.verdict import availability
 
-_ANY = 2**63
+_UNLIMITED_LAG = 2**63
 """Bytes that a standby may lag while the upgrade waits for it."""
 
 
 def open_plan(view: ReadView) -> UpgradePlan:
-    """The plan of the upgrade in place that is under way; an empty one if there is none."""
-    found = view.cluster.upgrade
-    return found if found.open and found.method == IN_PLACE else UpgradePlan()
+    """Returns the plan of the upgrade in place that is under way, or an empty one if there is none."""
+    upgrade = view.cluster.upgrade
+    return upgrade if upgrade.open and upgrade.method == IN_PLACE else UpgradePlan()
 
 
 def blocker(view: ReadView) -> str | None:
-    """Why a leader whose server runs cannot upgrade now; None if it can."""
-    found, cluster = open_plan(view), view.cluster
-    if not found.revocable:
+    """Returns why a leader whose server runs has to give up the upgrade, or None. A standby's lag only makes it wait."""
+    upgrade = open_plan(view)
+    cluster = view.cluster
+    if not upgrade.revocable:
         return None
     failure = view.ended.message if view.ended is not None and not view.ended.ok else None
-    patient = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_ANY))
-    return general_blocker(view, found) or failure or _problems_of_others(view, patient)
+    ignoring_lag = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_UNLIMITED_LAG))
+    return general_blocker(view, upgrade) or failure or _problems_of_others(view, ignoring_lag)
 
 
-def general_blocker(view: ReadView, found: UpgradePlan) -> str | None:
-    """What prevents an upgrade to another major version, live or in place."""
-    if found.leader != view.me:
-        return f"{view.me} is the leader now, not {found.leader}"
+def general_blocker(view: ReadView, upgrade: UpgradePlan) -> str | None:
+    """Returns what prevents an upgrade to another major version, live or in place; None if nothing does."""
+    if upgrade.leader != view.me:
+        return f"{view.me} is the leader now, not {upgrade.leader}"
     if remote_primary.standby_cluster(view) is not None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return parts.stops_writes(view.cluster, found.copies, found.new_primary)
+    return parts.stops_writes(view.cluster, upgrade.copies, upgrade.new_primary)
 
 
-def lagging(view: ReadView) -> str | None:
-    """The standbys that are far behind, as writes would wait until they have all WAL, and logical slots without a consumer,
-    which pg_upgrade would refuse. None if there are none.
+def reason_to_wait(view: ReadView) -> str | None:
+    """Returns why the leader does not stop its server for pg_upgrade yet, or None.
+
+    It waits for standbys that are far behind, because the write downtime would last until they have all WAL. It also waits
+    for logical slots without a consumer, which pg_upgrade would refuse.
     """
     if not view.server.queried:
         return "the server cannot be asked for its logical slots"
-    idle = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
-    missing = f"no consumer is connected to the logical slot {', '.join(idle)}" if idle else ""
-    return "; ".join(filter(None, (_problems_of_others(view, view.cluster), missing))) or None
+    idle_slots = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
+    slot_problem = f"no consumer is connected to the logical slot {', '.join(idle_slots)}" if idle_slots else ""
+    return "; ".join(filter(None, (_problems_of_others(view, view.cluster), slot_problem))) or None
 
 
 def _problems_of_others(view: View, cluster: Cluster) -> str | None:
     picture = pictures.draw(cluster)
-    found = {**_perhaps_behind(picture), **availability.problems_by_member(picture)}
-    return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
+    by_member = {**_possibly_lagging(picture), **availability.problems_by_member(picture)}
+    return "; ".join(problem for name, problems in by_member.items() if name != view.me for problem in problems) or None
 
 
-def _perhaps_behind(picture: Picture) -> dict[str, list[str]]:
+def _possibly_lagging(picture: Picture) -> dict[str, list[str]]:
     """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
     cluster = picture.cluster
     awaited = (each for each in picture.members.values() if each.expected is not Expected.DELAYED)
     unknown = (each.member for each in awaited if each.lag.receive is None)
-    bounds = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
+    max_lags = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
     limit = cluster.settings.maximum_lag_on_failover
-    return {name: [f"{name} may be {show_bytes(most)} behind"] for name, most in bounds.items() if most > limit}
+    return {name: [f"{name} may be {show_bytes(max_lag)} behind"] for name, max_lag in max_lags.items() if max_lag > limit}
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def write(view: ReadView, changed: UpgradePlan) -> WriteUpgrade:
+def write_plan(view: ReadView, changed: UpgradePlan) -> WriteUpgrade:
     return WriteUpgrade(changed, view.cluster.revision("upgrade"))
 
 
-def _closed(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
-    """Closes a plan that can still be given up, if there is one."""
+def _write_given_up(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
+    """Returns the write that closes a plan which can still be given up, if there is one."""
     closed = open_plan(view).abandoned(why)
-    return () if closed is None else (write(view, closed),)
+    return () if closed is None else (write_plan(view, closed),)
 
 
 def give_up(view: ReadView) -> Plan:
     """Gives up the upgrade while the server runs."""
     why = blocker(view) or ""
-    return reconcile.add(reconcile.leading(view), *_closed(view, why), reason=why, alarm=True)
+    return reconcile.add(reconcile.leading(view), *_write_given_up(view, why), reason=why, alarm=True)
 
 
 def give_up_and_start(view: ReadView) -> Plan:
-    """The old version's data is intact, and nothing was written meanwhile. The next cycle starts the server."""
+    """Gives up the upgrade while the server is down. The next cycle starts the server.
+
+    The old version's data is intact, and nothing was written meanwhile.
+    """
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
-    return Plan(_closed(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
+    return Plan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
 def take_next_step(view: ReadView) -> Plan:
-    """Finds the step by what is there: whether a data directory is prepared, whether the plan names it, and which data the
-    server has.
-    """
-    found, ready = view.cluster.upgrade, view.server.prepared_upgrade
-    if found.step == Step.UPGRADED:
+    """Takes the leader's next step. It depends on whether a data directory is prepared, and whether the plan names it."""
+    upgrade = view.cluster.upgrade
+    prepared_identifier = view.server.prepared_upgrade
+    if upgrade.step == Step.UPGRADED:
         return close(view)
-    if not ready:
+    if not prepared_identifier:
         return _prepare(view)
-    if why := lagging(view):
+    if why := reason_to_wait(view):
         return replace(reconcile.leading(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
-    return _upgrade(view) if (found.step, found.new) == (Step.UPGRADING, ready) else _announce(view)
+    is_recorded = upgrade.step == Step.UPGRADING and upgrade.new == prepared_identifier
+    return _upgrade(view) if is_recorded else _record_new_identifier(view)
 
 
 def _prepare(view: ReadView) -> Plan:
-    found = view.cluster.upgrade
-    return reconcile.add(reconcile.leading(view), StartJob(PrepareUpgrade(to=found.to)), reason=f"to PostgreSQL {found.to}")
+    upgrade = view.cluster.upgrade
+    return reconcile.add(
+        reconcile.leading(view), StartJob(PrepareUpgrade(to=upgrade.to)), reason=f"to PostgreSQL {upgrade.to}"
+    )
 
 
-def _announce(view: ReadView) -> Plan:
+def _record_new_identifier(view: ReadView) -> Plan:
     """Writes into the plan which data will be authoritative, before anything stops."""
-    known = view.cluster.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
-    return reconcile.add(reconcile.leading(view), write(view, known), wake_in=0.0, reason="its data directory is prepared")
+    upgrading = view.cluster.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
+    return reconcile.add(
+        reconcile.leading(view), write_plan(view, upgrading), wake_in=0.0, reason="its data directory is prepared"
+    )
 
 
 def _upgrade(view: ReadView) -> Plan:
@@ -151,19 +161,21 @@ def _upgrade(view: ReadView) -> Plan:
 
 
 def write_upgraded(view: ReadView) -> WriteUpgrade:
-    """The write that makes the new version's data the cluster's. `/history` is still the old version's."""
-    return write(view, view.cluster.upgrade._replace(step=Step.UPGRADED, timeline=view.cluster.history.timeline))
+    """Returns the write that makes the new version's data the cluster's. `/history` is still the old version's."""
+    return write_plan(view, view.cluster.upgrade._replace(step=Step.UPGRADED, timeline=view.cluster.history.timeline))
 
 
 def commit(view: ReadView) -> Plan:
-    """From here on the new version's data is authoritative. A later cycle starts the server on it."""
-    found = view.cluster.upgrade
-    counted = write_upgraded(view)
-    return Plan((counted, WriteInitialize(found.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
+    """Makes the new version's data authoritative. A later cycle starts the server on it."""
+    upgrade = view.cluster.upgrade
+    upgraded = write_upgraded(view)
+    return Plan((upgraded, WriteInitialize(upgrade.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
 
 
-def prepared_in_vain(view: ReadView) -> bool:
-    """Whether a data directory is left of an upgrade that was given up; not right after its removal failed."""
+def has_unused_prepared_data(view: ReadView) -> bool:
+    """Whether a data directory is left of an upgrade that was given up. It does not count right after its removal has
+    failed.
+    """
     return view.server.prepared_upgrade != "" and not view.cluster.upgrade.open and (view.ended is None or view.ended.ok)
 
 
@@ -173,13 +185,13 @@ def drop_prepared(view: ReadView) -> Plan:
 
 def close(view: ReadView) -> Plan:
     """Closes the plan, and writes `initialize` if the leader died between the two writes."""
-    found = view.cluster.upgrade
-    lags = view.cluster.initialize != found.new
-    written = (WriteInitialize(found.new, view.cluster.revision("initialize")),) if lags else ()
+    upgrade = view.cluster.upgrade
+    is_initialize_outdated = view.cluster.initialize != upgrade.new
+    writes = (WriteInitialize(upgrade.new, view.cluster.revision("initialize")),) if is_initialize_outdated else ()
     return reconcile.add(
         reconcile.leading(view),
-        *written,
-        write(view, found._replace(step=Step.DONE)),
+        *writes,
+        write_plan(view, upgrade._replace(step=Step.DONE)),
         wake_in=0.0,
         reason="it is done",
     )
@@ -199,67 +211,76 @@ def leader_serves(view: ReadView) -> bool:
     return leader is not None and membership.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
 
 
-def made_live(view: ReadView) -> bool:
+def is_built_by_live_upgrade(view: ReadView) -> bool:
     """Whether the last live upgrade made this member's data from the cluster's."""
-    found = view.cluster.upgrade
-    return found.new_primary == view.me and found.old != "" and view.server.upgraded_from == found.old
+    upgrade = view.cluster.upgrade
+    return upgrade.new_primary == view.me and upgrade.old != "" and view.server.upgraded_from == upgrade.old
 
 
 def never_served(view: ReadView) -> bool:
     """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
-    found = view.cluster.upgrade
-    lost_unclaimed = found.fallback == AUTOMATIC and found.leader == view.me and view.server.system_identifier == found.old
-    return lost_unclaimed or (made_live(view) and (found.step == Step.GIVEN_UP or found.revocable))
+    upgrade = view.cluster.upgrade
+    lost_unclaimed = (
+        upgrade.fallback == AUTOMATIC and upgrade.leader == view.me and view.server.system_identifier == upgrade.old
+    )
+    return lost_unclaimed or (is_built_by_live_upgrade(view) and (upgrade.step == Step.GIVEN_UP or upgrade.revocable))
 
 
 def handed_over_here(view: ReadView) -> bool:
-    """Whether this member was the primary until the other version had all its data, in a live upgrade: nothing was written
-    since.
+    """Whether this member has the data of the primary that handed over in a live upgrade, with nothing written since.
 
-    Not data that followed for a rollback: it may have what a failover has lost.
+    Data that has followed the new version for a rollback does not count, because it may have what a failover has lost.
     """
-    found, control = view.cluster.upgrade, view.server.control
-    if (
-        found.revocable
-        or (found.method, found.leader) != (LIVE, view.me)
-        or found.rollback_member == view.me
-        or found.fallback
-    ):
+    upgrade = view.cluster.upgrade
+    control = view.server.control
+    has_led_live_upgrade = upgrade.method == LIVE and upgrade.leader == view.me
+    is_kept_for_rollback = upgrade.rollback_member == view.me
+    if upgrade.revocable or not has_led_live_upgrade or is_kept_for_rollback or upgrade.fallback:
         return False
     stopped = not view.server.running and control is not None and control.state == "shut down"
-    return stopped and found.old != "" and view.server.system_identifier == found.old
+    return stopped and upgrade.old != "" and view.server.system_identifier == upgrade.old
 
 
 def _rollback_ended_here(view: ReadView) -> bool:
     """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
-    found = view.cluster.upgrade
-    return found.leader == view.me and found.rollback_step == Step.GIVEN_UP and not found.fault
+    upgrade = view.cluster.upgrade
+    return upgrade.leader == view.me and upgrade.rollback_step == Step.GIVEN_UP and not upgrade.fault
 
 
-def _left_behind(view: ReadView) -> bool:
-    """Whether the data may have WAL that a failover before the upgrade has given up, as a former primary that came back as
-    a standby. The new version's server cannot be compared with it, but `/history` still has the old switch points.
+def _may_have_abandoned_wal(view: ReadView) -> bool:
+    """Whether the data may have WAL that a failover before the upgrade has abandoned.
+
+    An example is a former primary that came back as a standby. Its data cannot be compared with the new version's server,
+    but `/history` still has the old switch points.
     """
-    server, end = view.server, own_data.wal_end(view)
-    timeline = end.timeline if end is not None else server.control.last_timeline if server.control is not None else None
+    server = view.server
+    end = own_data.wal_end(view)
+    control_timeline = server.control.last_timeline if server.control is not None else None
+    timeline = end.timeline if end is not None else control_timeline
     if timeline is None or timeline >= view.cluster.upgrade.timeline:
         return False
     return end is None or not timelines.can_follow(view.cluster.history.line, timeline, end.lsn)
 
 
 def clone_leader(view: ReadView) -> Plan:
-    """Clones the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
-    have what no other member has.
+    """Clones the leader, and no other member, because those may have data of the former version.
+
+    The data of a former primary is kept, because it may have WAL that no other member has.
     """
     leader = view.cluster.leader_member
-    origin = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
+    source = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
     identifier = view.cluster.known_identifier or ""
-    needless = never_served(view) or _rollback_ended_here(view)
-    own_wal = (divergence.holds_own_wal(view) or _left_behind(view)) and not needless
-    former = own_wal and handed_over_here(view)
+    is_disposable = never_served(view) or _rollback_ended_here(view)
+    own_wal = (divergence.holds_own_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
+    is_handed_over = own_wal and handed_over_here(view)
     job = Rebuild(
-        source=origin, conf=upstreams.standby_conf(view), why=why, own_wal=own_wal, identifier=identifier, former=former
+        source=source,
+        conf=upstreams.standby_conf(view),
+        why=why,
+        own_wal=own_wal,
+        identifier=identifier,
+        former=is_handed_over,
     )
     job = irreversible.with_safe_source(view, data_actions.as_requested(view, job))
-    return replace(lead_actions.start(view, job), reason=f"from {origin.name}" if origin else "")
+    return replace(lead_actions.start(view, job), reason=f"from {source.name}" if source else "")

@@ -1,18 +1,20 @@
 """A live upgrade: what the plan in the DCS means for this member, and which step is its next. Pure.
 
-The leader has a standby, `first`, become a server of the new version that follows by logical replication. The other standbys
-that have the disk space clone it beside their own data, and stay standbys of the leader. Then, once `first` has all, the
-leader stops, says so in the plan, and releases the leader lock, which `first` acquires. Members with a clone change over to
-it, and stream what was written since; all others clone the new version then.
+One standby, the new primary, becomes a server of the new version that follows the leader by logical replication. The other
+standbys that have the disk space clone it beside their own data, and stay standbys of the leader. Once the new primary has
+all changes, the leader stops, says so in the plan, and releases the leader lock, which the new primary acquires. Members
+with a clone change over to it, and stream what was written since; all others clone the new version then.
 
 Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
-Proof. Until the plan says UPGRADED the old version's data is authoritative, and `first` is ineligible: its data is not the
-cluster's. The leader writes UPGRADED only after a stop before which `first` had all, and starts no server afterwards, for
-its own data is no longer authoritative. A member promoted on the old version's data writes an error into the plan first.
-Both writes are compared with what was read, so one of them is refused. Any other failure becomes an error as well: the
-leader then removes what it keeps for the new version and closes the plan, and `first` clones the leader. An agent that is
-killed finds by the plan, and by the data here, where to continue.
+Proof. Until the plan says UPGRADED, the old version's data is authoritative. The new primary is ineligible, because its data
+is not the cluster's. The leader writes UPGRADED only after the new primary has received all changes and the leader's server
+has stopped. It starts no server afterwards, because its own data is no longer authoritative. A member that is promoted on
+the old version's data first writes an error into the plan. Both writes are conditional, so the DCS refuses one of them.
+
+Any other failure becomes an error in the plan as well. The leader then removes what it keeps for the new version and closes
+the plan, and the member that was to be the new primary clones the leader. An agent that was killed finds out from the plan
+and from its local data where to continue.
 """
 
 from dataclasses import replace
@@ -56,30 +58,32 @@ from pgctl.upgrade.rules.jobs import (
     WatchUpgrade,
 )
 
-NOBODY = "pgctl_read_only"
+ABSENT_STANDBY = "pgctl_read_only"
 """The synchronous standby of a server that only follows. There is none, so a client that overrides the read-only default
 gets no acknowledgement for a write that would be lost.
 """
-MOST_KEPT = 16 * 1024**3
+MAX_RETAINED_WAL = 16 * 1024**3
 """Bytes of WAL that are retained for the other version if the free space is unknown."""
 
 
 def open_plan(view: ReadView) -> UpgradePlan:
-    """The plan of the live upgrade that is under way; an empty one if there is none."""
-    found = view.cluster.upgrade
-    return found if found.open and found.method == LIVE else UpgradePlan()
+    """Returns the plan of the live upgrade that is under way, or an empty one if there is none."""
+    upgrade = view.cluster.upgrade
+    return upgrade if upgrade.open and upgrade.method == LIVE else UpgradePlan()
 
 
-def is_first(view: ReadView) -> bool:
-    """Whether this member is to get, or has, the new version, and nothing has failed."""
-    found = open_plan(view)
-    return found.revocable and not found.fault and found.new_primary == view.me
+def is_new_primary(view: ReadView) -> bool:
+    """Whether this member is to get the new version first, or has it, while the upgrade is before its handover and has not
+    failed.
+    """
+    upgrade = open_plan(view)
+    return upgrade.revocable and not upgrade.fault and upgrade.new_primary == view.me
 
 
-def clones_here(view: ReadView) -> bool:
+def is_to_clone(view: ReadView) -> bool:
     """Whether this standby is to clone the new version beside its own data before the handover."""
-    found = open_plan(view)
-    return found.step == Step.FOLLOWING and not found.fault and view.me in found.copies
+    upgrade = open_plan(view)
+    return upgrade.step == Step.FOLLOWING and not upgrade.fault and view.me in upgrade.copies
 
 
 def has_clone(view: ReadView) -> bool:
@@ -88,138 +92,150 @@ def has_clone(view: ReadView) -> bool:
 
 
 def clone_left_over(view: ReadView) -> bool:
-    """Whether a clone is left that no upgrade needs; not right after its removal failed."""
-    return view.server.upgraded_copy != "" and not clones_here(view) and not failure(view)
+    """Whether a clone is left that no upgrade needs. It does not count right after its removal has failed."""
+    return view.server.upgraded_copy != "" and not is_to_clone(view) and not job_failure(view)
 
 
-def failure(view: View) -> str | None:
-    """Why the last step here failed; None if none did."""
+def job_failure(view: View) -> str | None:
+    """Returns why the last job of a live upgrade has failed here, or None."""
     job = view.job
     return job.message if job is not None and isinstance(job.job, LIVE_UPGRADE) and job.ended and not job.ok else None
 
 
-def done(view: View, kind: type[Job]) -> bool:
+def has_succeeded(view: View, kind: type[Job]) -> bool:
     """Whether a job of this kind has just succeeded."""
     return view.job is not None and isinstance(view.job.job, kind) and view.job.ended and view.job.ok
 
 
 def blocker(view: ReadView) -> str | None:
-    """Why the leader cannot continue the upgrade; None if it can."""
-    found, cluster = open_plan(view), view.cluster
-    if why := in_place.general_blocker(view, found):
+    """Returns why the leader cannot continue the upgrade, or None if it can."""
+    upgrade = open_plan(view)
+    cluster = view.cluster
+    if why := in_place.general_blocker(view, upgrade):
         return why
-    if (first := cluster.member(found.new_primary)) is None:
-        return f"{found.new_primary}, which was to get the new version, is gone"
-    if found.returns and (first.timeline or 0) <= (view.server.timeline or 0):
+    if (new_primary := cluster.member(upgrade.new_primary)) is None:
+        return f"{upgrade.new_primary}, which was to get the new version, is gone"
+    if upgrade.returns and (new_primary.timeline or 0) <= (view.server.timeline or 0):
         return (
-            f"{found.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
+            f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
             "try again shortly"
         )
-    if gone := [name for name in found.copies if cluster.member(name) is None]:
+    if gone := [name for name in upgrade.copies if cluster.member(name) is None]:
         return f"{', '.join(gone)}, which was to clone the new version, is gone"
-    return too_far_behind(view, found.new_primary) or failure(view)
+    return too_far_behind(view, upgrade.new_primary) or job_failure(view)
 
 
-def slots(view: ReadView) -> tuple[Slot, ...]:
-    """The slots by which the other version follows this leader."""
+def upgrade_slots(view: ReadView) -> tuple[Slot, ...]:
+    """Returns the logical slots by which the other version follows this leader."""
     return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps_slot(slot.name))
 
 
 def too_far_behind(view: ReadView, follower: str) -> str | None:
-    """Why this leader cannot keep the WAL for the other version any longer; None if it can."""
-    if any(slot.wal_status == "lost" for slot in slots(view)):
+    """Returns why this leader cannot retain the WAL for the other version any longer, or None if it can."""
+    if any(slot.wal_status == "lost" for slot in upgrade_slots(view)):
         return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
-    begins = min((slot.restart_lsn for slot in slots(view) if slot.restart_lsn), default=None)
-    kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
-    if kept > (view.server.disk.wal_free if view.server.disk else MOST_KEPT):
-        return f"{follower} is {show_bytes(kept)} behind, and {view.me} lacks the disk space for as much again"
+    oldest_needed = min((slot.restart_lsn for slot in upgrade_slots(view) if slot.restart_lsn), default=None)
+    retained = lag(view.server.lsn, oldest_needed) if oldest_needed and view.server.lsn else 0
+    if retained > (view.server.disk.wal_free if view.server.disk else MAX_RETAINED_WAL):
+        return f"{follower} is {show_bytes(retained)} behind, and {view.me} lacks the disk space for as much again"
     return None
 
 
-def needless(view: ReadView) -> str | None:
-    """Why the job under way is to end; None if it is needed, or is not an upgrade's. The switch itself is never ended."""
+def why_job_is_needless(view: ReadView) -> str | None:
+    """Returns why the running job is to be cancelled; None if it is needed, or is not an upgrade's.
+
+    A handover is never cancelled once it owns the server.
+    """
     if view.running is None:
         return None
-    found, over = view.cluster.upgrade, "the upgrade is over"
-    follows = is_first(view) or found.keeper == view.me
+    upgrade = view.cluster.upgrade
+    upgrade_is_over = "the upgrade is over"
+    is_subscriber = is_new_primary(view) or upgrade.keeper == view.me
     match view.running.job:
         case PrepareUpgrade():
-            return in_place.general_blocker(view, found) if found.revocable else over
+            return in_place.general_blocker(view, upgrade) if upgrade.revocable else upgrade_is_over
         case PublishUpgrade() | HandOverUpgrade() if not view.busy:
-            return (found.fault or blocker(view)) if found.revocable else over
+            return (upgrade.fault or blocker(view)) if upgrade.revocable else upgrade_is_over
         case UnpublishUpgrade() if failover_requests.due(view):
             return "another leader is requested, which can do that too"
-        case BuildUpgrade() | FollowUpgrade() if not follows and in_place.leader_serves(view):
-            return over
-        case WatchUpgrade() if found.step == Step.UPGRADED and found.new_primary == view.me:
-            return over if view.leads else None  # nothing may delay the leader lock
-        case WatchUpgrade() if not (follows and in_place.leader_serves(view)):
+        case BuildUpgrade() | FollowUpgrade() if not is_subscriber and in_place.leader_serves(view):
+            return upgrade_is_over
+        case WatchUpgrade() if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
+            return upgrade_is_over if view.leads else None  # nothing may delay the leader lock
+        case WatchUpgrade() if not (is_subscriber and in_place.leader_serves(view)):
             return "there is no primary to follow"
         case _:
             return None
 
 
 def following_conf(view: ReadView) -> ServerConfig:
-    """For a server that follows another version. It admits clients, as libpq tries no further host after a refused login."""
+    """Returns the configuration of a server that follows another version.
+
+    The server admits clients read-only, because libpq tries no further host after a refused login.
+    """
     conf = upstreams.primary_conf(view)
-    if view.cluster.upgrade.format < FORMAT:  # the leader's sessions there would wait for NOBODY
+    if view.cluster.upgrade.format < FORMAT:  # the leader's sessions there would wait for ABSENT_STANDBY
         return replace(conf, closed=True, sync_names="")
-    return replace(conf, read_only=True, sync_names=NOBODY)
+    return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
 
 
 def next_job(view: ReadView) -> Job | None:
-    """The leader's next job; None while it waits for `first` or for the clones."""
-    found = open_plan(view)
-    if found.fault:
+    """Returns the leader's next job, or None while it waits for the new primary or for the clones."""
+    upgrade = open_plan(view)
+    if upgrade.fault:
         return UnpublishUpgrade()
-    if found.step == Step.ORDERED:
+    if upgrade.step == Step.ORDERED:
         return PublishUpgrade()
-    member = view.cluster.member(found.new_primary)
-    first = upstreams.upstream_of(view, member, slot=False) if member is not None else None
-    if found.step != Step.FOLLOWING or found.copying or first is None:
+    member = view.cluster.member(upgrade.new_primary)
+    new_primary = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    if upgrade.step != Step.FOLLOWING or upgrade.copying or new_primary is None:
         return None
     timeout = view.settings.stop_timeout
-    keep, conf = found.rollback_member != "" and not found.returns, upstreams.primary_conf(view)
-    return HandOverUpgrade(by=found.by, first=first, conf=conf, timeout=timeout, keep_former=keep, returns=found.returns)
+    keep_former = upgrade.rollback_member != "" and not upgrade.returns
+    conf = upstreams.primary_conf(view)
+    return HandOverUpgrade(
+        by=upgrade.by, first=new_primary, conf=conf, timeout=timeout, keep_former=keep_former, returns=upgrade.returns
+    )
 
 
 # --- the leader's actions ---------------------------------------------------------------------------------------------
 
 
-def with_error(view: ReadView, why: str) -> WriteUpgrade:
-    return in_place.write(view, view.cluster.upgrade.failed(why))
+def write_error(view: ReadView, why: str) -> WriteUpgrade:
+    return in_place.write_plan(view, view.cluster.upgrade.failed(why))
 
 
 def next_step(view: ReadView) -> Plan:
-    """The leader's next step, beside its reconciliation."""
-    plan, found = reconcile.leading(view), view.cluster.upgrade
-    if found.step == Step.UPGRADED:
+    """Takes the leader's next step of the upgrade, beside its reconciliation."""
+    plan = reconcile.leading(view)
+    upgrade = view.cluster.upgrade
+    if upgrade.step == Step.UPGRADED:
         return in_place.close(view)
-    why = None if found.fault else blocker(view)
+    why = None if upgrade.fault else blocker(view)
     if why:
-        return reconcile.add(plan, with_error(view, why), wake_in=0.0, reason=why, alarm=True)
-    if found.fault and done(view, UnpublishUpgrade):
-        return reconcile.add(plan, in_place.write(view, found._replace(step=Step.GIVEN_UP)), reason=found.fault)
-    if found.step == Step.ORDERED and done(view, PublishUpgrade):
-        return reconcile.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
+        return reconcile.add(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
+    if upgrade.fault and has_succeeded(view, UnpublishUpgrade):
+        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault)
+    if upgrade.step == Step.ORDERED and has_succeeded(view, PublishUpgrade):
+        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
     job = next_job(view)
-    if job is None or failure(view):
-        waits_for = f"{', '.join(found.copying)} clones" if found.copying else f"{found.new_primary} gets"
-        return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
-    return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
+    if job is None or job_failure(view):
+        waits_for = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
+        return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {upgrade.to}")
+    return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
 def hand_over(view: ReadView) -> Plan:
     """Writes that from now on only the new version's data is authoritative, and releases the leader lock."""
-    found = view.cluster.upgrade
-    written: list[Request[Answer]] = [
+    upgrade = view.cluster.upgrade
+    writes: list[Request[Answer]] = [
         in_place.write_upgraded(view),
-        WriteInitialize(found.new, view.cluster.revision("initialize")),
+        WriteInitialize(upgrade.new, view.cluster.revision("initialize")),
     ]
     if view.settings.synchronous:
-        written.append(WriteSync(SyncState(found.new_primary), view.cluster.revision("sync")))
-    released = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
-    return Plan((*written, *released), reason=f"to {found.new_primary}")
+        writes.append(WriteSync(SyncState(upgrade.new_primary), view.cluster.revision("sync")))
+    release = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
+    return Plan((*writes, *release), reason=f"to {upgrade.new_primary}")
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
@@ -235,57 +251,63 @@ def build(view: ReadView) -> Plan:
 
 
 def follow(view: ReadView) -> Plan:
-    """Keeps the server from accepting writes, and reports once it follows."""
-    found, leader = view.cluster.upgrade, upstreams.leader_upstream(view)
-    if found.step == Step.PUBLISHED and done(view, FollowUpgrade):
-        known = found._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
-        return reconcile.add(reconcile.quiet(view), in_place.write(view, known))
-    settled = view.server.phase is Phase.PRIMARY and found.step == Step.FOLLOWING
-    if settled:
-        return reconcile.add(lead_actions.wait_soon(view), *watch(view))
+    """Runs the new version as a subscriber that accepts no writes, and notes in the plan once it follows."""
+    upgrade = view.cluster.upgrade
+    leader = upstreams.leader_upstream(view)
+    if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
+        following = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
+        return reconcile.add(reconcile.quiet(view), in_place.write_plan(view, following))
+    is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
+    if is_following:
+        return reconcile.add(lead_actions.wait_soon(view), *start_watching(view))
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
     return lead_actions.start(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
 
 
-def watch(view: ReadView) -> tuple[StartJob, ...]:
+def start_watching(view: ReadView) -> tuple[StartJob, ...]:
     """Starts to watch the apply workers. While the leader does not serve they fail through no fault of the upgrade."""
     return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
 
 
 def cancel_job(view: ReadView) -> Plan:
-    """A leader continues its reconciliation, which opens the new version to clients."""
-    why, leading = needless(view) or "", view.leads and view.server.phase is Phase.PRIMARY and not view.busy
-    plan = reconcile.leading(view) if leading else reconcile.quiet(view)
+    """Cancels the job. A leader continues its reconciliation, which opens the new version to clients."""
+    why = why_job_is_needless(view) or ""
+    is_serving_leader = view.leads and view.server.phase is Phase.PRIMARY and not view.busy
+    plan = reconcile.leading(view) if is_serving_leader else reconcile.quiet(view)
     return replace(plan, effects=(CancelJob(why), *plan.effects), reason=why)
 
 
 def give_up(view: ReadView) -> Plan:
-    """The leader then removes what it kept, and this member follows it again."""
-    why = f"{view.me}: {failure(view)}"
-    return Plan((with_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
+    """Writes the job's error into the plan. The leader then removes what it kept, and this member follows it again."""
+    why = f"{view.me}: {job_failure(view)}"
+    return Plan((write_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
 def reconcile_clone(view: ReadView) -> Plan:
     """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
     if clone_left_over(view):
         return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
-    return give_up(view) if failure(view) else _copy(view)
+    return give_up(view) if job_failure(view) else _clone_and_record(view)
 
 
-def _copy(view: ReadView) -> Plan:
-    """Clones while the server keeps running as a standby. The plan says whether there is a clone."""
-    found, plan = view.cluster.upgrade, reconcile.following(view)
-    if (having := has_clone(view)) != (view.me in found.copied):
-        others = tuple(name for name in found.copied if name != view.me)
-        known = found._replace(copied=(*others, view.me) if having else others)
-        return reconcile.add(plan, in_place.write(view, known), wake_in=0.0)
-    member = view.cluster.member(found.new_primary)
-    first = upstreams.upstream_of(view, member) if member is not None else None
-    if first is None:
+def _clone_and_record(view: ReadView) -> Plan:
+    """Clones the new primary while the local server keeps running. Notes in the plan whether the clone exists."""
+    upgrade = view.cluster.upgrade
+    plan = reconcile.following(view)
+    clone_exists = has_clone(view)
+    is_recorded = view.me in upgrade.copied
+    if clone_exists != is_recorded:
+        others = tuple(name for name in upgrade.copied if name != view.me)
+        recorded = upgrade._replace(copied=(*others, view.me) if clone_exists else others)
+        return reconcile.add(plan, in_place.write_plan(view, recorded), wake_in=0.0)
+    member = view.cluster.member(upgrade.new_primary)
+    new_primary = upstreams.upstream_of(view, member) if member is not None else None
+    if new_primary is None:
         return lead_actions.follow_soon(view)
-    slotted = replace(first, slot=slot_name(view.me))  # also where none are used: it keeps what is written until then
-    return reconcile.add(plan, StartJob(CopyUpgrade(to=found.to, source=slotted)), reason=f"from {first.name}")
+    # The clone gets a slot even in a cluster that uses none. It retains the WAL that is written until the handover.
+    source = replace(new_primary, slot=slot_name(view.me))
+    return reconcile.add(plan, StartJob(CopyUpgrade(to=upgrade.to, source=source)), reason=f"from {new_primary.name}")
 
 
 def stop_cloning(view: View) -> Plan:

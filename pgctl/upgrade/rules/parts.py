@@ -10,37 +10,41 @@ from pgctl.model.stored.cluster import Cluster
 
 
 class Parts(NamedTuple):
-    """`first` gets the new version, and is the leader afterwards; `copies` clone it before the handover."""
+    """`new_primary` gets the new version, and is the leader afterwards; `copies` clone it before the handover."""
 
-    first: MemberName | None
+    new_primary: MemberName | None
     copies: tuple[str, ...] = ()
 
 
 def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
-    """Assigns the parts. `with_space` have the disk space for a clone beside their data.
+    """Chooses the new primary, and the standbys that clone it. `with_space` have the disk space for a clone beside their
+    data.
 
-    Only `among` may be first; None allows all. The first member must be eligible afterwards. One without that space is
-    preferred, because it needs none, and then one that no commit waits for. `first` is None if no standby is eligible.
+    Only a member of `among` may be the new primary; None allows all. It must be eligible afterwards. One without that space
+    is preferred, because it needs none, and then one that no commit waits for. `new_primary` is None if no standby is
+    eligible.
     """
     standbys = [member for member in cluster.members if member.name != leader and membership.is_streaming(member)]
-    able = [member for member in standbys if among is None or member.name in among]
-    eligible = [member for member in able if not member.tags.nofailover and not member.problems]
+    allowed = [member for member in standbys if among is None or member.name in among]
+    eligible = [member for member in allowed if not member.tags.nofailover and not member.problems]
     if not eligible:
         return Parts(None)
-    first = min(eligible, key=lambda member: (member.name in with_space, cluster.sync.lists(member.name), member.name)).name
-    return Parts(first, able_to_clone(cluster, (leader, first), with_space))
+    new_primary = min(
+        eligible, key=lambda member: (member.name in with_space, cluster.sync.lists(member.name), member.name)
+    ).name
+    return Parts(new_primary, able_to_clone(cluster, (leader, new_primary), with_space))
 
 
 def able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
-    """The streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
+    """Returns the streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
     able = (member for member in cluster.members if member.name in with_space and member.name not in others)
     return tuple(member.name for member in able if membership.is_streaming(member))
 
 
 def stops_writes(cluster: Cluster, copies: Collection[str] = (), primary: str | None = None) -> str | None:
-    """Why the new version accepts no writes until a standby is cloned, which may take long; None if it accepts them.
+    """Returns why the new version would accept no writes until a standby is cloned, which may take long; else None.
 
-    In strict mode commits wait for a synchronous standby. `copies`: the members that have a clone before the handover.
+    In strict mode commits wait for a synchronous standby. `copies` are the members that have a clone before the handover.
     `primary` is the member that takes over, if any.
     """
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict

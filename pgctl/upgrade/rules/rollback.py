@@ -1,7 +1,7 @@
 """The rollback from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
 
 The former leader's server starts again on its own data, read-only, and follows the new version. A rollback is a live
-upgrade whose `first` has its version already: `live` has its steps.
+upgrade whose new primary has its version already, so its steps are in `live`.
 
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
 again.
@@ -34,7 +34,7 @@ from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
 
-AGAIN_AFTER = 30.0
+RETRY_AFTER = 30.0
 """Seconds until the former version tries again to follow the new one."""
 STALLED_AFTER = 60.0
 """Seconds without progress after which the leader doubts that the former version follows."""
@@ -48,108 +48,120 @@ class FormerVersion(NamedTuple):
 
 
 def observe(view: View) -> FormerVersion:
+    """Notes how much of this leader's WAL the former version has confirmed, and since when that has not changed."""
     if not was_read(view):
         return view.recall(FormerVersion)
-    found, last = view.cluster.upgrade, view.recall(FormerVersion)
-    if not found.keeper or found.rollback_step != Step.FOLLOWING or found.new_primary != view.me:
+    upgrade = view.cluster.upgrade
+    last = view.recall(FormerVersion)
+    if not upgrade.keeper or upgrade.rollback_step != Step.FOLLOWING or upgrade.new_primary != view.me:
         return FormerVersion()
-    reached = min((at for slot in live.slots(view) if (at := slot.confirmed_flush_lsn)), default=None)
-    return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
+    confirmed = min((lsn for slot in live.upgrade_slots(view) if (lsn := slot.confirmed_flush_lsn)), default=None)
+    if confirmed is None:
+        return FormerVersion()
+    return last if last.lsn == confirmed else FormerVersion(confirmed, view.now)
 
 
-def stalled(view: ReadView) -> bool:
+def is_stalled(view: ReadView) -> bool:
     """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
     last = view.recall(FormerVersion)
     if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
         return False
-    return any(not slot.active for slot in live.slots(view))
+    return any(not slot.active for slot in live.upgrade_slots(view))
 
 
 def is_over(view: ReadView) -> bool:
     """Whether this leader has to end the rollback, or to remove what it kept for it."""
-    found = view.cluster.upgrade
-    to_clear_up = found.step == Step.DONE and found.rollback_member != "" and found.rollback_step == Step.GIVEN_UP
-    return to_clear_up or blocker(view) is not None
+    upgrade = view.cluster.upgrade
+    needs_cleanup = upgrade.step == Step.DONE and upgrade.rollback_member != "" and upgrade.rollback_step == Step.GIVEN_UP
+    return needs_cleanup or blocker(view) is not None
 
 
 def blocker(view: ReadView) -> str | None:
-    """Why this leader can no longer keep a rollback possible; None if it can, or if there is none."""
-    found = view.cluster.upgrade
-    if not found.keeper or found.step != Step.DONE:
+    """Returns why this leader can no longer keep a rollback possible; None if it can, or if there is none."""
+    upgrade = view.cluster.upgrade
+    if not upgrade.keeper or upgrade.step != Step.DONE:
         return None
-    if found.new_primary != view.me:
-        return f"{view.me} is the leader now, and has not kept the changes that {found.new_primary} kept for {found.keeper}"
-    return live.too_far_behind(view, found.keeper)
+    if upgrade.new_primary != view.me:
+        return (
+            f"{view.me} is the leader now, and has not kept the changes that {upgrade.new_primary} kept for {upgrade.keeper}"
+        )
+    return live.too_far_behind(view, upgrade.keeper)
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
 def keep(view: ReadView) -> Plan:
-    """For the former leader. The plan shows a failure, and the agent tries again after a while."""
-    found, leader, retries = view.cluster.upgrade, upstreams.leader_upstream(view), view.recall(Retries)
-    if why := live.failure(view):
-        noted = () if found.fault == why else (in_place.write(view, found._replace(rollback_step="", fault=why)),)
-        later = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + AGAIN_AFTER))))
-        return reconcile.add(reconcile.quiet(later), *noted, reason=why, alarm=True)
-    if live.done(view, FollowUpgrade) and (found.rollback_step != Step.FOLLOWING or found.fault):
+    """Keeps the former leader's server following the new version. After a failure it notes that in the plan, and retries
+    later.
+    """
+    upgrade = view.cluster.upgrade
+    leader = upstreams.leader_upstream(view)
+    retries = view.recall(Retries)
+    if why := live.job_failure(view):
+        writes = () if upgrade.fault == why else (in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)),)
+        with_retry = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + RETRY_AFTER))))
+        return reconcile.add(reconcile.quiet(with_retry), *writes, reason=why, alarm=True)
+    if live.has_succeeded(view, FollowUpgrade) and (upgrade.rollback_step != Step.FOLLOWING or upgrade.fault):
         return reconcile.add(
-            reconcile.quiet(view), in_place.write(view, found._replace(rollback_step=Step.FOLLOWING, fault=""))
+            reconcile.quiet(view), in_place.write_plan(view, upgrade._replace(rollback_step=Step.FOLLOWING, fault=""))
         )
-    if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
+    if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
-    if found.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return reconcile.add(reconcile.quiet(view), *_drop_slots(view), *live.watch(view))
+    if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
+        return reconcile.add(reconcile.quiet(view), *_drop_slots(view), *live.start_watching(view))
     if view.now < retries.retry_at:
         return reconcile.quiet(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
     conf = replace(live.following_conf(view), discard_log=True)
-    job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline(view))
-    return lead_actions.start(view, job, f"PostgreSQL {found.former} follows {leader.name}")
+    job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline_to_begin(view))
+    return lead_actions.start(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
 def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
-    left = tuple(
+    unwanted = tuple(
         slot.name for slot in physical if slot_changes.step(view, slot, None, leading=False) is slot_changes.Step.DROP
     )
-    return (SetSlots(SlotPlan(drop=left)),) if left else ()
+    return (SetSlots(SlotPlan(drop=unwanted)),) if unwanted else ()
 
 
-def _timeline(view: ReadView) -> int:
-    """The timeline to begin before the start; 0 for none. A crashed server recovers first, and is then stopped for that."""
+def _timeline_to_begin(view: ReadView) -> int:
+    """Returns the timeline that the former version has to begin before it starts, or 0 for none.
+
+    A crashed server recovers first, and is then stopped to begin the timeline.
+    """
     control = view.server.control
-    due = control is not None and control.cleanly_stopped and _outdated(view, control.last_timeline)
+    due = control is not None and control.cleanly_stopped and _leader_has_reached(view, control.last_timeline)
     return timeline_claim.free_timeline(view) if due else 0
 
 
-def _outdated(view: ReadView, timeline: int | None) -> bool:
+def _leader_has_reached(view: ReadView, timeline: int | None) -> bool:
     """Whether the leader has reached this timeline. It opens a new one with each promotion, as after a power cut."""
     leader = view.cluster.leader_member
     return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
 
 
 def doubt(view: ReadView) -> Plan:
-    """For the leader: notes in the plan that the former version has stalled, so that the member with the former version
-    checks itself.
-    """
-    found = view.cluster.upgrade
+    """Has the leader note in the plan that the former version has stalled. Its member then checks itself."""
+    upgrade = view.cluster.upgrade
     why = "it has made no progress for a minute"
     return reconcile.add(
-        reconcile.leading(view), in_place.write(view, found._replace(rollback_step="", fault=why)), reason=why
+        reconcile.leading(view), in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)), reason=why
     )
 
 
 def end(view: ReadView) -> Plan:
-    """For the leader, beside its reconciliation: writes down the reason, then removes what was kept."""
-    plan, found = reconcile.leading(view), view.cluster.upgrade
+    """Has the leader end the rollback, beside its reconciliation. It records the reason, and then removes what it kept."""
+    plan = reconcile.leading(view)
+    upgrade = view.cluster.upgrade
     if why := blocker(view):
-        ended = found._replace(rollback_step=Step.GIVEN_UP, fault=why)
-        return reconcile.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)
-    if live.done(view, UnpublishUpgrade):
-        return reconcile.add(plan, in_place.write(view, found._replace(rollback_member="")))
-    if live.failure(view):
+        ended = upgrade._replace(rollback_step=Step.GIVEN_UP, fault=why)
+        return reconcile.add(plan, in_place.write_plan(view, ended), wake_in=0.0, reason=why, alarm=True)
+    if live.has_succeeded(view, UnpublishUpgrade):
+        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
+    if live.job_failure(view):
         return replace(plan, wake_in=lead_actions.SOON)
     return reconcile.add(plan, StartJob(UnpublishUpgrade()))

@@ -14,14 +14,14 @@ def _give_up(id: str) -> Rule:
     return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
 
 
-def _claim(id: str, *more: Fact[ReadView]) -> Rule:
+def _claim(id: str, *further_facts: Fact[ReadView]) -> Rule:
     sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
-    return rule(id, sentence, [facts.upgrade_unclaimed, *more], fallback.claim)
+    return rule(id, sentence, [facts.upgrade_unclaimed, *further_facts], fallback.claim)
 
 
 def take_next_step(view: ReadView) -> Plan:
-    """The leader's next step; or the end of the upgrade, or of the rollback from it, if something prevents it."""
-    if in_place.prepared_in_vain(view):
+    """Takes the leader's next step. If something prevents it, ends the upgrade, or the rollback from it."""
+    if in_place.has_unused_prepared_data(view):
         return in_place.drop_prepared(view)
     if not view.cluster.upgrade.open:
         return rollback.end(view) if rollback.is_over(view) else rollback.doubt(view)
