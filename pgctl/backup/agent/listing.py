@@ -47,7 +47,7 @@ def for_target(services: SharedServices, command: Command[Target]) -> BackupList
     def listed(source: Source) -> BackupList:
         """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
         backups = read(services.server, services.tasks.stopped, source).backups
-        line = base_backup.find_line(instance, goal, backups, source)
+        line = base_backup.find_history(instance, goal, backups, source)
         if len(archives) > 1:
             base_backup.choose(instance, goal, source, backups, line)
         return BackupList(str(source), backups, line)

@@ -56,7 +56,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
     on_their_way: Collection[str] = ()
     try:
         if handle.ordinal is Ordinal.FIRST:
-            waiting = pgbackrest.read_waiting(instance)
+            waiting = pgbackrest.read_unarchived_files(instance)
             on_their_way = {*waiting, *archive_holes.under_way(instance)}
             stalled = pgbackrest.backlog_error(instance, waiting)
             archiver = pgbackrest.read_archiver(instance)
@@ -204,7 +204,9 @@ class Checks:
             return not self._forwarder.is_current()
         instance = self._handle.instance()
         overdue = instance.clock.wall() - _ARCHIVED_WITHIN
-        return bool(view.server.archive_failure) or any(at < overdue for at in pgbackrest.read_waiting(instance).values())
+        return bool(view.server.archive_failure) or any(
+            at < overdue for at in pgbackrest.read_unarchived_files(instance).values()
+        )
 
     def _ask_for_keys(self, view: ReadView) -> None:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""

@@ -27,18 +27,18 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_IN_A_ROW = 16
+_ENOUGH_IN_A_ROW = 16
 """So many consecutive segments in the archive show that it has the earlier ones, also if it is filled in parallel."""
 
 
 def archive_command(instance: Instance) -> str:
-    """The command in the server's files, also one of ALTER SYSTEM; empty if it archives by none. Raises ServerError."""
-    found = config_files.read_parameters(instance)
-    return "" if found.get("archive_library") else archive.command_in(found)
+    """Returns the command in the server's files, also one of ALTER SYSTEM; empty if none is used. Raises ServerError."""
+    parameters = config_files.read_parameters(instance)
+    return "" if parameters.get("archive_library") else archive.command_in(parameters)
 
 
 def under_way(instance: Instance) -> tuple[str, ...]:
-    """The inherited segments that are about to be archived, and so are no hole yet."""
+    """Returns the inherited segments that are about to be archived, and so are no hole yet."""
     with suppress(ServerError):
         backlog = archive_backlog.read(instance.data_dir)
         return () if backlog.missing else backlog.held
@@ -47,14 +47,16 @@ def under_way(instance: Instance) -> tuple[str, ...]:
 
 def unblock(instance: Instance, backlog: Backlog) -> None:
     """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
-    given = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
-    for path in given if given and archive_command(instance) else ():
+    ready_files = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
+    if not ready_files or not archive_command(instance):
+        return
+    for path in ready_files:
         files.remove_if_there(path)
         wake_archiver(instance)
 
 
 def wake_archiver(instance: Instance) -> None:
-    """After a file that it had to leave to the agent, the archiver would archive nothing for a minute.
+    """Wakes the archiver, which would otherwise pause for a minute after a file that it had to leave to the agent.
 
     The signal only sets a latch, also in a session that happens to have such a title. Source: PostgreSQL 15, pgarch.c.
     """
@@ -72,57 +74,58 @@ def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
     """
     if not status_file(instance, continuity.history_name(backlog.timeline), "done").exists():
         return backlog  # the archiver begins with this file, so the archive is out of reach, and says nothing about ours
-    here = (name for name in backlog.held if (instance.wal_dir / name).exists())
-    held = [name for name in here if not status_file(instance, name, "done").exists()]
+    in_pg_wal = (name for name in backlog.held if (instance.wal_dir / name).exists())
+    held = [name for name in in_pg_wal if not status_file(instance, name, "done").exists()]
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         first = first and bool(fetcher.command)
         if fetcher.command and fetcher.history(backlog.timeline) is not None:
-            lacking = _lacking(fetcher, held)
-            reaches = len(lacking) < len(held) or not backlog.before or _has(fetcher, backlog.before)
-            left = [name for name in lacking if not _replace(fetcher, name)]
-            before = "" if reaches else backlog.before
+            unarchived = _find_unarchived(fetcher, held)
+            has_earlier_wal = len(unarchived) < len(held) or not backlog.before or _is_archived(fetcher, backlog.before)
+            remaining = [name for name in unarchived if not _archive_and_verify(fetcher, name)]
+            before = "" if has_earlier_wal else backlog.before
         elif backlog.missing or first:
-            left = [name for name in held if not _offer(instance, name)]
+            remaining = [name for name in held if not _offer(instance, name)]
             before = backlog.before
         else:
             refused = [name for name in held if not _offer(instance, name)]
-            left = [name for at, name in enumerate(refused) if name != held[at]]
+            # The refusals before the first success are taken for duplicates.
+            remaining = [name for index, name in enumerate(refused) if name != held[index]]
             before = ""
     if not archive_command(instance):  # an archive_library, which only the archiver can call
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
-    missing = left[-1] if left else before
+    missing = remaining[-1] if remaining else before
     if missing and not first and _backed_up_after(instance, missing):
-        left = []
+        remaining = []
         before = ""
         missing = ""
-    for name in set(held) - set(left):
-        _done(instance, name)
-    return Backlog(backlog.timeline, tuple(left), before, "" if first else missing)
+    for name in set(held) - set(remaining):
+        _mark_done(instance, name)
+    return Backlog(backlog.timeline, tuple(remaining), before, "" if first else missing)
 
 
-def _lacking(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
-    """Those of `held` that are not in the archive, oldest first."""
+def _find_unarchived(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
+    """Returns those of `held` that are not in the archive, oldest first. Marks the others as archived."""
     lacking: list[str] = []
     in_a_row = 0
     for name in reversed(held):
-        if in_a_row >= _IN_A_ROW or _has(fetcher, name):
+        if in_a_row >= _ENOUGH_IN_A_ROW or _is_archived(fetcher, name):
             in_a_row += 1
-            _done(fetcher.instance, name)
+            _mark_done(fetcher.instance, name)
         else:
             lacking = [name, *lacking]
             in_a_row = 0
     return lacking
 
 
-def _has(fetcher: Fetcher, name: str) -> bool:
+def _is_archived(fetcher: Fetcher, name: str) -> bool:
     """Whether the segment is whole in the archive. A host that was lost while it copied one has left a part."""
     path = fetcher.fetch(name)
     return path is not None and path.stat().st_size == segments.size(fetcher.instance)
 
 
-def _replace(fetcher: Fetcher, name: str) -> bool:
-    """Archives a segment. Some commands report success, and keep the part of it that is there."""
-    if _offer(fetcher.instance, name) and (_has(fetcher, name) or not fetcher.file.exists()):
+def _archive_and_verify(fetcher: Fetcher, name: str) -> bool:
+    """Archives a segment, and returns whether that worked. Some commands report success, but keep an incomplete file."""
+    if _offer(fetcher.instance, name) and (_is_archived(fetcher, name) or not fetcher.file.exists()):
         log.info("archived a segment that the former primary had not  segment=%s", name)
         return True
     files.remove_if_there(status_file(fetcher.instance, name, "done"))
@@ -130,7 +133,9 @@ def _replace(fetcher: Fetcher, name: str) -> bool:
 
 
 def _offer(instance: Instance, name: str) -> bool:
-    """Whether archive_command accepts the file. Without such a command the file is left to the archiver."""
+    """Runs archive_command, and returns whether it accepts the file. Without such a command the file is left to the
+    archiver.
+    """
     command = archive_command(instance)
     ready = status_file(instance, name, "ready")
     files.write(ready, "")  # asynchronous programs archive the files that have this mark, whichever they are given
@@ -139,14 +144,14 @@ def _offer(instance: Instance, name: str) -> bool:
     try:
         accepted = archive.run_command(instance, command, name) == 0
         if accepted:
-            _done(instance, name)
+            _mark_done(instance, name)
         return accepted
     finally:
         files.remove_if_there(ready)
         wake_archiver(instance)  # which may have taken the file too
 
 
-def _done(instance: Instance, name: str) -> None:
+def _mark_done(instance: Instance, name: str) -> None:
     files.write(status_file(instance, name, "done"), "")
     files.remove_if_there(status_file(instance, name, "ready"))
 
@@ -169,10 +174,10 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     name = continuity.history_name(timeline)
     if status_file(instance, name, "ready").exists() and not status_file(instance, name, "done").exists():
         return False
-    _done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
+    _mark_done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
-        there = bool(fetcher.command) and fetcher.history(timeline) is not None
-        return there or _offer(instance, name) or not fetcher.command
+        is_archived = bool(fetcher.command) and fetcher.history(timeline) is not None
+        return is_archived or _offer(instance, name) or not fetcher.command
 
 
 def left_behind(instance: Instance) -> list[str]:
@@ -191,8 +196,8 @@ def archive_left_behind(instance: Instance, names: Sequence[str]) -> bool:
     command = archive_command(instance)
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         for name in names:
-            there = bool(fetcher.command) and _has(fetcher, name)
-            if not there and (not command or archive.run_command(instance, command, name) != 0):
+            is_archived = bool(fetcher.command) and _is_archived(fetcher, name)
+            if not is_archived and (not command or archive.run_command(instance, command, name) != 0):
                 return False
-            _done(instance, name)
+            _mark_done(instance, name)
     return True

@@ -44,7 +44,7 @@ log = logging.getLogger(__name__)
 _ASK_WITHIN = Seconds(60.0)
 _ARCHIVED_WITHIN = Seconds(60.0)
 _COMMITTED_WITHIN = Seconds(5.0)
-_AGAIN = Seconds(0.2)
+_POLL_INTERVAL = Seconds(0.2)
 _ARCHIVER = """
 SELECT current_setting('archive_mode') <> 'off', coalesce(left(last_archived_wal, 24) >= %s, false), last_archived_time
 FROM pg_stat_archiver
@@ -78,7 +78,9 @@ def has_archive(options: Options) -> bool:
 
 
 def read_backups(instance: Instance, source: Source | None = None) -> tuple[Source, tuple[Backup, ...]]:
-    """This or the first archive, and its backups, of any cluster. Raises ServerError, also without an archive."""
+    """Returns `source` or else the first archive, and its backups of any cluster. Raises ServerError, also without an
+    archive.
+    """
     source = source or sources.every(instance)[0]
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:
@@ -94,17 +96,17 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
     """
     try:
         instance.progress("looking for a backup")
-        source, found = read_backups(instance, source)
+        source, backups = read_backups(instance, source)
         keys = pgbackrest.read_own(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
-        line = find_line(instance, goal, found, source)
-        backup = choose(instance, goal, source, found, line)
+        history = find_history(instance, goal, backups, source)
+        backup = choose(instance, goal, source, backups, history)
         source.restore(backup, instance.data_dir)  # refuses what it could not restore
-        _check_room(instance.data_dir, backup)
+        _require_disk_space(instance.data_dir, backup)
         if not (command := archived_wal.restore_command(instance, source)):
             hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
             raise ServerError("there is no restore_command", hint=hint)
         with archived_wal.fetching(instance, command) as fetcher:
-            wal = _check_wal(fetcher, source, backup, line, goal)
+            wal = _check_wal(fetcher, source, backup, history, goal)
         if dry_run or not source.restore_verifies:
             instance.progress(f"verifying the backup {backup.label}")
             if damage := source.verify(backup, partial(_run_to_end, instance)):
@@ -116,34 +118,36 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
                 _commit(conn, until)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return Restore(source, backup, goal.to, line, wal, command, keys.scrubbed if keys else str)
+    return Restore(source, backup, goal.to, history, wal, command, keys.scrubbed if keys else str)
 
 
-def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], line: TimelineHistory) -> Backup:
-    """The backup that the recovery begins with. Raises ServerError if none is old enough."""
-    own = _own(instance, backups)
-    backup = backup_lists.choose(own, goal.to, line)
+def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], history: TimelineHistory) -> Backup:
+    """Returns the backup that the recovery begins with. Raises ServerError if none is old enough."""
+    own = _of_this_cluster(instance, backups)
+    backup = backup_lists.choose(own, goal.to, history)
     if backup is None:
-        raise ServerError(f"{source} has no backup from before {goal.to}", detail=_what_there_is(own, line))
+        raise ServerError(f"{source} has no backup from before {goal.to}", detail=_describe_earliest_target(own, history))
     return backup
 
 
-def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
-    """The timeline history that leads to the target. Raises ServerError."""
+def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
+    """Returns the timeline history that leads to the recovery target. Raises ServerError."""
     present = goal.present._replace(timeline=goal.present.timeline or segments.newest_timeline(instance) or 1)
     with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
 
         def history_of(timeline: int) -> TimelineHistory | None:
             local = timeline_history.local_if_readable(instance, timeline)
-            return local if timeline == 1 or (local and local.switches) or not fetcher.command else fetcher.history(timeline)
+            is_known_locally = timeline == 1 or (local and local.switches)
+            return local if is_known_locally or not fetcher.command else fetcher.history(timeline)
 
-        line = served.history_at_target(goal._replace(present=present), _own(instance, backups), history_of)
-    if line is None:
+        history = served.history_at_target(goal._replace(present=present), _of_this_cluster(instance, backups), history_of)
+    if history is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
-    return line
+    return history
 
 
-def _own(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
+def _of_this_cluster(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
+    """Returns the backups with the local system identifier. If either identifier is unknown, a backup counts."""
     identifier = controldata.identifier(instance)
     return [backup for backup in backups if backup.identifier in ("", identifier) or not identifier]
 
@@ -154,33 +158,33 @@ def _run_to_end(instance: Instance, command: Sequence[str]) -> Finished:
     return Finished(instance.run_script(command, None, on_line=lines.append).status, tuple(lines))
 
 
-def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, line: TimelineHistory, goal: Goal) -> Checked:
+def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: TimelineHistory, goal: Goal) -> Checked:
     instance = fetcher.instance
 
     def archive_newest() -> None:
-        if goal.leader is not None and line.timeline >= goal.present.timeline:
+        if goal.leader is not None and history.timeline >= goal.present.timeline:
             instance.progress("waiting for the leader to archive its newest WAL")
             if source.lags:
-                _have_forwarded(fetcher, goal.leader)
+                _await_forwarding(fetcher, goal.leader)
             else:
-                _have_archived(instance, goal.leader, goal.to)
+                _await_archiving(instance, goal.leader, goal.to)
         for command in source.take_in_wal:
             instance.run_script(command, instance.after(_ASK_WITHIN))
 
-    wal = continuity.Wal(line, segments.size(instance) or continuity.SEGMENT_SIZE)
+    wal = continuity.Wal(history, segments.size(instance) or continuity.SEGMENT_SIZE)
     return wal_check.check(fetcher, wal, backup, goal.to, controldata.identifier(instance), archive_newest)
 
 
-def _what_there_is(found: list[Backup], line: TimelineHistory) -> str:
-    first = backup_lists.oldest(found, line)
-    if first is None:
+def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -> str:
+    oldest = backup_lists.oldest(backups, history)
+    if oldest is None:
         return "there is none of this cluster's data"
     return (
-        f"the earliest possible recovery target is {datetime.fromtimestamp(first.ended, UTC).isoformat(timespec='seconds')}"
+        f"the earliest possible recovery target is {datetime.fromtimestamp(oldest.ended, UTC).isoformat(timespec='seconds')}"
     )
 
 
-def _check_room(data_dir: Path, backup: Backup) -> None:
+def _require_disk_space(data_dir: Path, backup: Backup) -> None:
     """Raises if there is too little disk space. The present data may be removed."""
     room = files.disk_room(data_dir)
     if room is None:
@@ -194,6 +198,7 @@ def _check_room(data_dir: Path, backup: Backup) -> None:
 
 
 def _commit(conn: Connection, until: Instant) -> None:
+    """Commits a transaction, whose record shows a recovery that the WAL reaches the present time."""
     conn.row("SELECT set_config('synchronous_commit', 'local', false)", None, until)
     conn.row("SELECT txid_current()", None, until)
 
@@ -204,7 +209,7 @@ def _switch_wal(conn: Connection, until: Instant) -> str:
     return str(conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, until)[0])
 
 
-def _have_forwarded(fetcher: Fetcher, leader: Upstream) -> None:
+def _await_forwarding(fetcher: Fetcher, leader: Upstream) -> None:
     """Waits for a while until the leader's agent has forwarded its newest WAL. The caller reports what is missing."""
     instance = fetcher.instance
     until = instance.after(_ARCHIVED_WITHIN)
@@ -214,28 +219,31 @@ def _have_forwarded(fetcher: Fetcher, leader: Upstream) -> None:
         instance.clock.sleep(Seconds(1.0))
 
 
-def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
-    """Raises ServerError if the archive lacks WAL for the recovery."""
+def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None:
+    """Has the leader switch its WAL segment, and waits until that is archived.
+
+    Raises ServerError if the archive then still lacks WAL for the recovery target `to`.
+    """
     until = instance.after(_ARCHIVED_WITHIN)
     with connection.remote(instance, leader, instance.section.superuser, until) as conn:
         segment = _switch_wal(conn, until)
-        last_before = None
+        previously_archived_at = None
         while True:
-            archives, done, last = conn.row(_ARCHIVER, (segment,), until)
-            if done:
+            is_archiving, is_archived, last_archived_at = conn.row(_ARCHIVER, (segment,), until)
+            if is_archived:
                 return
-            if not archives:
+            if not is_archiving:
                 log.warning("%s does not archive its WAL: the newest may be missing in the archive", leader.name)
                 return
-            if last != last_before:  # it works off a backlog
-                last_before = last
+            if last_archived_at != previously_archived_at:  # it works off a backlog
+                previously_archived_at = last_archived_at
                 until = instance.after(_ARCHIVED_WITHIN)
             if instance.cancelled() or instance.clock.now() > until - 1:
                 break
-            instance.clock.sleep(_AGAIN)
-    if last is None or last < to:
+            instance.clock.sleep(_POLL_INTERVAL)
+    if last_archived_at is None or last_archived_at < to:
         raise ServerError(
             f"{leader.name} does not archive its WAL up to the recovery target",
-            detail=f"it has archived the last segment at {last}" if last else "it has archived none",
+            detail=f"it has archived the last segment at {last_archived_at}" if last_archived_at else "it has archived none",
             hint="Read its server's log: archive_command says there why it fails.",
         )

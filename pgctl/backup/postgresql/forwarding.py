@@ -32,17 +32,17 @@ Read = Callable[[Ordinal, PgBackRest, Archive], Inventory]
 """Begins a reading of one of the repositories. Raises ServerError."""
 
 
-def _wal(instance: Instance, line: TimelineHistory) -> Wal:
-    return Wal(timelines.with_ordered_switches(line), segments.size(instance) or continuity.SEGMENT_SIZE)
+def _wal(instance: Instance, history: TimelineHistory) -> Wal:
+    return Wal(timelines.with_ordered_switches(history), segments.size(instance) or continuity.SEGMENT_SIZE)
 
 
-def local_files(instance: Instance, line: TimelineHistory) -> set[str]:
+def local_files(instance: Instance, history: TimelineHistory) -> set[str]:
     """The history files and the complete segments in pg_wal that belong to this timeline history. Raises ServerError."""
     with explained(f'could not read "{instance.wal_dir}"'):
         marked = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
-    wal = _wal(instance, line)
+    wal = _wal(instance, history)
     complete = map(wal.name, wal.numbers([*marked, *archive_holes.under_way(instance)]))
-    histories = map(continuity.history_name, (line.timeline, *(switch.timeline for switch in line.switches)))
+    histories = map(continuity.history_name, (history.timeline, *(switch.timeline for switch in history.switches)))
     return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
 
 
@@ -89,20 +89,20 @@ def _is_history(name: str) -> bool:
 class Forwarding:
     """Compares the repositories once, and then follows the server. After a failure a new one begins with the comparison."""
 
-    def __init__(self, second: PgBackRest, line: TimelineHistory, identifier: str, read: Read) -> None:
+    def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read: Read) -> None:
         """Raises ServerError."""
         self._second = second
         self._instance = second.instance
-        self._line = line
-        self._wal = _wal(self._instance, line)
-        self._place = (second.directory / "forwarding").absolute()
+        self._line = history
+        self._wal = _wal(self._instance, history)
+        self._spool_dir = (second.directory / "forwarding").absolute()
         archive = second.read_current()
         if archive.identifier != identifier:
             raise ServerError("the repository is not yet prepared for these data")
         stored = read(Ordinal.SECOND, second, archive)
         self._oldest_at_start = self._read_oldest_kept()
         # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
-        local = WalFiles.of(local_files(self._instance, line))
+        local = WalFiles.of(local_files(self._instance, history))
         oldest = oldest_needed(archive, stored.files, local)
         self._first: PgBackRest | None = None
         in_first = self._read_first(identifier, read)
@@ -114,7 +114,7 @@ class Forwarding:
         """The number of the last segment that was queued, or found to be stored."""
 
     def _read_first(self, identifier: str, read: Read) -> Inventory | None:
-        """What the first repository has of these data. If it cannot be read, the checks report that."""
+        """Returns what the first repository has of these data; None if it cannot be read, which the checks report."""
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)
             archive = first.read_current()
@@ -136,14 +136,16 @@ class Forwarding:
         self._queue = []
         for done, name in enumerate(queue):
             yield len(queue) - done
-            with files.writing(self._place):
-                shutil.rmtree(self._place, ignore_errors=True)
-                self._place.mkdir(mode=0o700)
+            with files.writing(self._spool_dir):
+                shutil.rmtree(self._spool_dir, ignore_errors=True)
+                self._spool_dir.mkdir(mode=0o700)
                 try:
-                    if self._copy_local(name, self._place / name) or self._fetch(name, self._place / name):
-                        self._second.push_wal(self._place / name)
+                    if self._copy_local(name, self._spool_dir / name) or self._fetch_from_first(
+                        name, self._spool_dir / name
+                    ):
+                        self._second.push_wal(self._spool_dir / name)
                 finally:
-                    shutil.rmtree(self._place, ignore_errors=True)
+                    shutil.rmtree(self._spool_dir, ignore_errors=True)
 
     def _read_recycled(self) -> Sequence[int]:
         """Returns the segments that have left pg_wal since the comparison. Raises ServerError."""
@@ -155,7 +157,11 @@ class Forwarding:
             return min(self._wal.numbers(os.listdir(self._instance.wal_dir)), default=0)
 
     def _copy_local(self, name: str, path: Path) -> bool:
-        """A checkpoint renames a segment before it is written again. So the copy is whole if the name outlives it."""
+        """Copies a file from pg_wal, and returns whether that worked.
+
+        A checkpoint renames a segment before it is written again. So the copy is complete if the name still exists
+        afterwards.
+        """
         if not _is_history(name) and not self._wal.numbers([name]):  # here it may be a recycled file, or a part
             return False
         source = self._instance.wal_dir / name
@@ -165,8 +171,11 @@ class Forwarding:
             return False
         return source.exists()
 
-    def _fetch(self, name: str, path: Path) -> bool:
-        """A file that cannot be had is left out, so that later WAL is not held up. The checks then call for a backup."""
+    def _fetch_from_first(self, name: str, path: Path) -> bool:
+        """Fetches a file from the first repository, and returns whether that worked.
+
+        A file that cannot be had is left out, so that later WAL is not held up. The checks then call for a backup.
+        """
         if self._first is None:
             return False
         try:

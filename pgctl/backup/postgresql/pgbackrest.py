@@ -36,7 +36,7 @@ _STALLED_AFTER = 90.0
 """Seconds. PostgreSQL itself pauses for 60 after three failures."""
 _FILE_WITHIN = 300.0
 """Seconds to fetch or to archive one segment, which may have a gigabyte."""
-_FULL_BELOW = 64 * 1024**2
+_FULL_BELOW_BYTES = 64 * 1024**2
 _REPORT_EVERY = 1.0
 """Seconds. pgBackRest prints a percentage for each file, and each report is a write to the DCS."""
 _REPORT_FRACTION_AFTER = 60.0
@@ -50,23 +50,26 @@ FROM pg_settings WHERE name = 'archive_command'
 
 
 def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
+    """Returns the directory with this member's files for a repository, which is beside the data directory."""
     return repository.directory_for(ordinal, files.beside(instance.data_dir, repository.SUFFIX))
 
 
 def read_own(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
-    """The repository that this member was given. Raises ServerError."""
+    """Returns the repository whose keys this member has, or None. Raises ServerError."""
     return _read_keys(directory_of(instance, ordinal))
 
 
 def _read_keys(directory: Path) -> Repository | None:
-    found = repository.read(json_values.load(files.read_own(directory / repository.OWN_FILE) or ""))
-    return found if found.location else None
+    stored = repository.read(json_values.load(files.read_own(directory / repository.OWN_FILE) or ""))
+    return stored if stored.location else None
 
 
 def low_priority(instance: Instance) -> list[str]:
-    """Returns the words before a command that let the server go first, on the processors and on the disks."""
-    words = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
-    return [word for each in words if shutil.which(each[0], path=instance.environment.get("PATH")) for word in each]
+    """Returns the prefix of a command that gives it a lower priority than the server, for processors and disks."""
+    commands = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
+    return [
+        word for command in commands if shutil.which(command[0], path=instance.environment.get("PATH")) for word in command
+    ]
 
 
 class CopyProgress:
@@ -112,6 +115,7 @@ class PgBackRest:
         return self.directory / self.scratch_name
 
     def write_files(self) -> None:
+        """Writes pgBackRest's configuration and the repository's keys into `directory`."""
         section = self.instance.section
         try:
             for directory in (directory_of(self.instance), self.directory):
@@ -162,12 +166,12 @@ class PgBackRest:
         installed = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1].rpartition(" ")[2]
         self.repository.require_program(installed, major)
 
-    def ask(self, words: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
-        """See `inventory.Ask`."""
-        return self._run([*repository.program(self.directory, stanza=False), *words], seconds)
+    def ask(self, arguments: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
+        """Runs a short command on the repository, and returns the lines of its output. It is an `inventory.Ask`."""
+        return self._run([*repository.program(self.directory, stanza=False), *arguments], seconds)
 
     def read_current(self) -> Archive:
-        """The archive that takes WAL now."""
+        """Returns the archive that receives WAL now."""
         if not (archives := contents.read_archives(self.ask)):
             hint = "Mount it. If it was deleted, `pgctl backup enable` begins a new one."
             raise ServerError(f"{self.repository.location} is empty", hint=hint)
@@ -183,23 +187,27 @@ class PgBackRest:
         gets it first, nothing is archived for a minute. Source: pgBackRest 2.45, `cmdArchivePush`.
         """
         self._require_writable()
-        self._on_server([f"--lock-path={self.directory.absolute()}/stanza-lock", verb], 2 * contents.ANSWER_WITHIN, None)
+        self._run_with_login(
+            [f"--lock-path={self.directory.absolute()}/stanza-lock", verb], 2 * contents.ANSWER_WITHIN, None
+        )
 
     def back_up(self, kind: str, retention: float) -> None:
         """Takes a backup of the primary. Then removes those that a restore to `retention` seconds ago does not need."""
         self._require_writable()
-        notes = {"cluster": self.instance.scope, "superuser": self.instance.section.superuser.username}
-        words = [
+        annotations = {"cluster": self.instance.scope, "superuser": self.instance.section.superuser.username}
+        arguments = [
             f"--type={'full' if kind == backups.FULL else 'incr'}",
             "--repo1-retention-full-type=time",
             f"--repo1-retention-full={math.ceil(retention / 86400)}",
-            *(f"--annotation={name}={value}" for name, value in notes.items() if value),
+            *(f"--annotation={name}={value}" for name, value in annotations.items() if value),
         ]
         tool = self
         if "archive-timeout" not in self.repository.options:
-            words.append(wal_wait.OPTION)
+            arguments.append(wal_wait.OPTION)
             tool = self._awaiting_wal()
-        tool._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance))
+        tool._run_with_login(
+            [*arguments, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance)
+        )
 
     def _awaiting_wal(self) -> "PgBackRest":
         """Returns a tool whose backup fails when it waits for WAL that does not come."""
@@ -207,7 +215,7 @@ class PgBackRest:
 
         def cancelled() -> bool:
             if segment := wait.stuck_at():
-                raise self._failure([f"WAL segment {segment} was not archived, and the archive makes no progress"])
+                raise self._error_from_output([f"WAL segment {segment} was not archived, and the archive makes no progress"])
             return self.instance.cancelled()
 
         return replace(self, instance=replace(self.instance, cancelled=cancelled), on_line=wait.read_line)
@@ -215,13 +223,13 @@ class PgBackRest:
     def annotate(self, label: str, name: str, value: str) -> None:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
         self._require_writable()
-        words = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
-        self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
+        arguments = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
+        self._run([*repository.program(self.directory), *arguments], contents.ANSWER_WITHIN)
 
     def fetch_wal(self, name: str, path: Path) -> None:
         """Copies a file of the archive to the absolute `path`. A missing one is a failure too."""
-        words = ["--io-timeout=10", "--no-archive-async", "archive-get", name, str(path)]
-        self._run([*repository.program(self.directory), *words], _FILE_WITHIN)
+        arguments = ["--io-timeout=10", "--no-archive-async", "archive-get", name, str(path)]
+        self._run([*repository.program(self.directory), *arguments], _FILE_WITHIN)
 
     def push_wal(self, path: Path) -> None:
         """Archives the file at this absolute path under its name."""
@@ -230,37 +238,54 @@ class PgBackRest:
     def push_text(self, name: str, text: str) -> None:
         """Archives a file that is no segment, also while the repository is read-only: that is how a claim is made."""
         path = (self.directory / name).absolute()
-        words = [f"--lock-path={path.with_name('lock')}", "--no-archive-async", "archive-push", str(path)]
+        arguments = [f"--lock-path={path.with_name('lock')}", "--no-archive-async", "archive-push", str(path)]
         files.write(path, text)
         try:
-            self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
+            self._run([*repository.program(self.directory), *arguments], contents.ANSWER_WITHIN)
         finally:
             files.remove_if_there(path)
 
     def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
-        words = [f"--set={label}", *repository.AS_BACKED_UP, f"--pg1-path={place}", *options, "--log-level-console=detail"]
-        self._run([*prefix, *repository.program(self.directory), *words, "restore"], None, self.scratch)
-        written = place / "postgresql.auto.conf"
-        files.write(written, config_text.without_settings(files.read_text(written) or "", parameters.RECOVERY)[0])
+        arguments = [
+            f"--set={label}",
+            *repository.AS_BACKED_UP,
+            f"--pg1-path={place}",
+            *options,
+            "--log-level-console=detail",
+        ]
+        self._run([*prefix, *repository.program(self.directory), *arguments, "restore"], None, self.scratch)
+        auto_conf = place / "postgresql.auto.conf"
+        files.write(auto_conf, config_text.without_settings(files.read_text(auto_conf) or "", parameters.RECOVERY)[0])
         files.remove_if_there(place / "standby.signal")
 
-    def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()) -> None:
+    def _run_with_login(
+        self, arguments: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()
+    ) -> None:
         """Runs a command that logs in to the server, as the agent does."""
         instance = self.instance
         role = self.instance.section.superuser
         host = connection.local_host(instance, socket=instance.options.use_unix_socket)
         port = listening.read(instance).port
-        more = {f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"}
-        more |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
-        more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir), superuser=True)
+        variables = {
+            f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"
+        }
+        variables |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
+        variables["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir), superuser=True)
         server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
-            self._run([*prefix, *repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)
+            self._run(
+                [*prefix, *repository.program(self.directory), *server, *arguments], seconds, cwd, variables | passwords
+            )
 
     def _run(
-        self, words: Sequence[str], seconds: float | None, cwd: Path | None = None, more: Mapping[str, str] | None = None
+        self,
+        arguments: Sequence[str],
+        seconds: float | None,
+        cwd: Path | None = None,
+        variables: Mapping[str, str] | None = None,
     ) -> Sequence[str]:
+        """Runs pgBackRest. Returns its output, except for a long command with a `cwd`, whose output is read as progress."""
         instance = self.instance
         if shutil.which("pgbackrest", path=instance.environment.get("PATH")) is None:
             command = distribution.read().install_command("pgbackrest")
@@ -280,24 +305,27 @@ class PgBackRest:
         environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}
         until = None if seconds is None else instance.after(seconds)
         try:
-            done = run.run(words, clock=instance.clock, environment={**environment, **(more or {})}, deadline=until,
+            done = run.run(arguments, clock=instance.clock, environment={**environment, **(variables or {})}, deadline=until,
                            on_line=report, cancelled=instance.cancelled, cwd=cwd)  # fmt: skip
         except ServerError as error:
             if until is not None and instance.clock.now() >= until:
                 raise ServerError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
             raise
         if not done.ok:
-            raise self._failure(done.lines)
+            raise self._error_from_output(done.lines)
         return lines
 
-    def _failure(self, lines: Sequence[str]) -> ServerError:
-        """Of a full directory pgBackRest reports only an unrelated errno, or that WAL was not archived in time."""
+    def _error_from_output(self, lines: Sequence[str]) -> ServerError:
+        """Returns the error of a failed command, and recognizes a repository whose disk is full.
+
+        In that case pgBackRest reports only an unrelated errno, or that WAL was not archived in time.
+        """
         error = contents.failure([self.repository.scrubbed(line) for line in lines])
-        place = self.repository.location
+        location = self.repository.location
         with suppress(OSError):
-            unwritten = self.repository.is_directory and re.search("unable to write|was not archived", error.detail)
-            if unwritten and (free := shutil.disk_usage(place).free) < _FULL_BELOW:
-                return ServerError("the repository is full", detail=f"{place} has {show_bytes(free)} left")
+            is_write_failure = self.repository.is_directory and re.search("unable to write|was not archived", error.detail)
+            if is_write_failure and (free := shutil.disk_usage(location).free) < _FULL_BELOW_BYTES:
+                return ServerError("the repository is full", detail=f"{location} has {show_bytes(free)} left")
         return error
 
 
@@ -314,12 +342,14 @@ class Archiver(NamedTuple):
         """Why WAL does not go to the repository; empty if it does."""
         if self.mode != "on":
             return f"no WAL is archived: archive_mode is {self.mode} until the server restarts"
-        ours = self.command == repository.ARCHIVE_COMMAND and not self.library
-        return "" if ours else "no WAL goes to the repository: archive_command is not that of `pgctl backup enable`"
+        is_own_command = self.command == repository.ARCHIVE_COMMAND and not self.library
+        return (
+            "" if is_own_command else "no WAL goes to the repository: archive_command is not that of `pgctl backup enable`"
+        )
 
 
 def read_archiver(instance: Instance) -> Archiver:
-    """Raises ServerError."""
+    """Returns the state of the local server's archiver. Raises ServerError."""
     until = instance.after(_SQL_WITHIN)
     with connection.local(instance, "backup", until) as conn:
         return Archiver(*conn.row(_ARCHIVER, None, until))
@@ -332,15 +362,15 @@ def switch_wal(instance: Instance) -> None:
         conn.row("SELECT pg_switch_wal()", None, until)
 
 
-def read_waiting(instance: Instance) -> dict[str, float]:
-    """The files that the server has yet to archive, and since when."""
-    found = {}
+def read_unarchived_files(instance: Instance) -> dict[str, float]:
+    """Returns the files that the server has yet to archive, each with the time since when it waits."""
+    waiting_since = {}
     with suppress(OSError), os.scandir(instance.wal_dir / "archive_status") as entries:
         for entry in entries:
             with suppress(FileNotFoundError):
                 if entry.name.endswith(".ready"):
-                    found[entry.name.removesuffix(".ready")] = entry.stat().st_ctime
-    return found
+                    waiting_since[entry.name.removesuffix(".ready")] = entry.stat().st_ctime
+    return waiting_since
 
 
 def backlog_error(instance: Instance, waiting: Mapping[str, float]) -> str:

@@ -21,13 +21,13 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import ServerError
 
-_AT_ONCE = 4
+_SEGMENTS_AT_ONCE = 4
 """Segments for each run of pg_waldump. It also gets the one before, in which a record may begin."""
 _PAGE = 8192
 _READ_WITHIN = 600.0
 _IDENTIFIER = struct.Struct("=24xQ")
 """In the header of a segment."""
-_ENDED = re.compile(
+_TRANSACTION_END = re.compile(
     r"rmgr: Transaction .*?/ *(\d+), .*? lsn: (\w+/\w+), .*?desc: (COMMIT|ABORT|PREPARE)"
     r".*? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}) "
 )
@@ -56,7 +56,7 @@ class Search:
         """The position of the first one after the target."""
 
     def read(self, line: str) -> None:
-        if not self.later and (found := _ENDED.match(line)):
+        if not self.later and (found := _TRANSACTION_END.match(line)):
             length, position, kind, time = found.groups()
             if time <= self._to:
                 self.last = position
@@ -74,40 +74,41 @@ class Search:
 def check(
     fetcher: Fetcher, wal: Wal, backup: Backup, to: datetime, identifier: str, archive_newest: Callable[[], object]
 ) -> Checked:
-    """Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`.
+    """Reads the WAL from the backup up to the target `to`, and returns where the recovery has to stop.
 
-    `archive_newest` is called once, when a segment is missing.
+    Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
+    when a segment is missing.
     """
     search = Search(to)
     needed = wal.needed_by(backup)
-    asked = False
-    begin = needed[0]
-    end = begin
+    has_asked_leader = False
+    first_kept = needed[0]
+    end = first_kept
     while not search.later or end < needed.stop:
-        start = end
-        fault = ""
-        while end < start + _AT_ONCE and not (fault := _fetch(fetcher, wal, end, identifier)):
+        batch_start = end
+        problem = ""
+        while end < batch_start + _SEGMENTS_AT_ONCE and not (problem := _fetch(fetcher, wal, end, identifier)):
             end += 1
-        if end > start:
-            _read(fetcher, wal, range(begin, end), search, needed)
-            for number in range(begin, end - 1):
-                _file(fetcher, wal, number).unlink()
-            begin = end - 1
-        if not fault or (search.later and end >= needed.stop):
+        if end > batch_start:
+            _scan_segments(fetcher, wal, range(first_kept, end), search, needed)
+            for number in range(first_kept, end - 1):
+                _segment_path(fetcher, wal, number).unlink()
+            first_kept = end - 1
+        if not problem or (search.later and end >= needed.stop):
             continue
-        if asked and search.reached and end >= needed.stop:
+        if has_asked_leader and search.reached and end >= needed.stop:
             break
-        if asked:
-            raise _short(fault, search, consistent=end >= needed.stop)
+        if has_asked_leader:
+            raise _target_unreachable(problem, search, consistent=end >= needed.stop)
         archive_newest()
-        asked = True
+        has_asked_leader = True
     stop = lsns.parse(search.last or "0/0")
     last = max(needed[-1], (waldump.end_of_record(stop, search.last_length, wal.size, _PAGE) - 1) // wal.size)
     return Checked(stop if stop >= backup.end_lsn else None, wal.timeline(last), last + 1 - needed[0])
 
 
-def _file(fetcher: Fetcher, wal: Wal, number: int) -> Path:
-    """All get the name of the first timeline, as pg_waldump reads only one."""
+def _segment_path(fetcher: Fetcher, wal: Wal, number: int) -> Path:
+    """Returns where a fetched segment is kept. All are named as of the first timeline, because pg_waldump reads only one."""
     return fetcher.place / Wal(TimelineHistory(1), wal.size).name(number)
 
 
@@ -121,35 +122,41 @@ def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
     if path.stat().st_size != wal.size:
         return f"the WAL segment {name} in the archive is incomplete"
     with path.open("rb") as file:
-        (found,) = _IDENTIFIER.unpack(file.read(_IDENTIFIER.size))
-    if identifier not in ("", str(found)):
+        (segment_identifier,) = _IDENTIFIER.unpack(file.read(_IDENTIFIER.size))
+    if identifier not in ("", str(segment_identifier)):
         return f"the WAL segment {name} in the archive is not of this cluster's data"
-    path.rename(_file(fetcher, wal, number))
+    path.rename(_segment_path(fetcher, wal, number))
     return ""
 
 
-def _read(fetcher: Fetcher, wal: Wal, numbers: range, search: Search, needed: range) -> None:
-    """Raises ServerError for a damaged record, unless recovery stops before it."""
+def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: Search, needed: range) -> None:
+    """Feeds the segments' transactions to `search`. Raises ServerError for a damaged record, unless recovery stops before
+    it.
+    """
     instance = fetcher.instance
     start, end = (lsns.show(number * wal.size) for number in (numbers.start, numbers.stop))
-    words = ["pg_waldump", f"--path={fetcher.place}", "--rmgr=Transaction", f"--start={start}", f"--end={end}"]
+    command = ["pg_waldump", f"--path={fetcher.place}", "--rmgr=Transaction", f"--start={start}", f"--end={end}"]
     until = instance.after(_READ_WITHIN)
-    done = instance.run(words, until, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
+    done = instance.run(command, until, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
     errors = "; ".join(line for line in done.lines if line.startswith("pg_waldump"))
     within_one_record = _NO_RECORD in errors and numbers.start > needed.start
     if done.ok or within_one_record:
         return
-    places = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
-    at = lsns.parse(places[-1]) // wal.size if places else numbers.start
-    if not search.later or at < needed.stop:
-        raise _short(
-            f"the WAL in the archive is damaged, in or after {wal.name(at)}", search, consistent=False, detail=errors
+    positions = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
+    damaged_segment = lsns.parse(positions[-1]) // wal.size if positions else numbers.start
+    if not search.later or damaged_segment < needed.stop:
+        raise _target_unreachable(
+            f"the WAL in the archive is damaged, in or after {wal.name(damaged_segment)}",
+            search,
+            consistent=False,
+            detail=errors,
         )
 
 
-def _short(fault: str, search: Search, *, consistent: bool, detail: str = "") -> ServerError:
+def _target_unreachable(problem: str, search: Search, *, consistent: bool, detail: str = "") -> ServerError:
+    """Returns the error for WAL that ends too early. If the backup is `consistent` by then, it names the latest target."""
     if consistent and search.last_time:
         detail = f"the WAL before it ends with a transaction of {search.last_time}+00, the latest possible target there"
     return ServerError(
-        fault, detail=detail, hint="Choose an earlier target, or one after a later backup, or put the file back."
+        problem, detail=detail, hint="Choose an earlier target, or one after a later backup, or put the file back."
     )

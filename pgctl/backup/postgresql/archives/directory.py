@@ -43,46 +43,46 @@ class Directory(Source):
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
         """The backups; incremental ones only if they can be combined."""
         with self._reading():
-            return tuple(backup for place in sorted(self.path.iterdir()) for backup in _read(place))
+            return tuple(backup for place in sorted(self.path.iterdir()) for backup in _read_backup(place))
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
-        found = self.path / backup.label
-        archives = sorted(found.glob("*.tar*"))
-        spaces = [path for path in (found / "pg_tblspc").glob("*") if not archives]
-        spaces += [path for path in archives if path.name.partition(".")[0] not in ("base", "pg_wal")]
-        if spaces:
+        backup_dir = self.path / backup.label
+        archives = sorted(backup_dir.glob("*.tar*"))
+        tablespaces = [path for path in (backup_dir / "pg_tblspc").glob("*") if not archives]
+        tablespaces += [path for path in archives if path.name.partition(".")[0] not in ("base", "pg_wal")]
+        if tablespaces:
             raise ServerError(
-                f'the backup "{found}" has tablespaces',
-                detail=", ".join(path.name for path in spaces),
+                f'the backup "{backup_dir}" has tablespaces',
+                detail=", ".join(path.name for path in tablespaces),
                 hint="Restore it by hand: only pgBackRest and Barman know where to put them.",
             )
         if archives:
             parts = {path.name.partition(".")[0]: path for path in archives}
-            goals = {"base": place, "pg_wal": place / "pg_wal"}
-            return tuple(_unpack(parts[name], goal) for name, goal in goals.items() if name in parts)
+            destinations = {"base": place, "pg_wal": place / "pg_wal"}
+            return tuple(_unpack(parts[name], destination) for name, destination in destinations.items() if name in parts)
         with self._reading():
-            links = incremental.chain(found, files.read_text(found / incremental.MANIFEST) or "")
-        match links:
+            chain = incremental.chain(backup_dir, files.read_text(backup_dir / incremental.MANIFEST) or "")
+        match chain:
             case ():
-                raise ServerError(f'the backup "{found}" is incremental, and one that it builds on is gone')
+                raise ServerError(f'the backup "{backup_dir}" is incremental, and one that it builds on is gone')
             case (_,):
-                return (["cp", "-a", f"{found}/.", str(place)],)
+                return (["cp", "-a", f"{backup_dir}/.", str(place)],)
             case _:
-                combine = _installed(self.program("pg_combinebackup"), found)
-                return ([combine, f"--output={place}", *map(str, links)],)
+                combine = _require_installed(self.program("pg_combinebackup"), backup_dir)
+                return ([combine, f"--output={place}", *map(str, chain)],)
 
     def verify(self, backup: Backup, run: Run) -> str:
         """Files that were added to a backup, and changes to its configuration, are no damage."""
-        found = self.path / backup.label
-        for archive in sorted(found.glob("*.tar*")):
-            if not (done := run(["tar", *_unpacked_by(archive), "-tf", str(archive)])).ok:
+        backup_dir = self.path / backup.label
+        for archive in sorted(backup_dir.glob("*.tar*")):
+            if not (done := run(["tar", *_decompress_options(archive), "-tf", str(archive)])).ok:
                 return f"{archive.name}: {done.quote or done.status}"
-        if not (found / "global").is_dir():
-            return "" if any(found.glob("base.tar*")) else "it holds no data directory"
+        if not (backup_dir / "global").is_dir():
+            return "" if any(backup_dir.glob("base.tar*")) else "it holds no data directory"
         with self._reading():
-            links = incremental.chain(found, files.read_text(found / incremental.MANIFEST) or "")
-        program = _installed(self.program("pg_verifybackup"), found)
-        for link in links:
+            chain = incremental.chain(backup_dir, files.read_text(backup_dir / incremental.MANIFEST) or "")
+        program = _require_installed(self.program("pg_verifybackup"), backup_dir)
+        for link in chain:
             ignored = [f"--ignore={path.name}" for path in link.glob("*.conf")]
             done = run(["env", "LC_ALL=C", program, "--quiet", "--no-parse-wal", *ignored, str(link)])
             if not done.ok and (errors := [line for line in done.lines if _ADDED not in line]):
@@ -93,23 +93,23 @@ class Directory(Source):
         return explained(f'could not read the backups in "{self.path}"')
 
 
-def _unpack(archive: Path, goal: Path) -> Sequence[str]:
-    return ["tar", *_unpacked_by(archive), "-xf", str(archive), "-C", str(goal)]
+def _unpack(archive: Path, destination: Path) -> Sequence[str]:
+    return ["tar", *_decompress_options(archive), "-xf", str(archive), "-C", str(destination)]
 
 
-def _unpacked_by(archive: Path) -> list[str]:
+def _decompress_options(archive: Path) -> list[str]:
     program = _UNPACKED_BY.get(archive.suffix)
-    return [f"--use-compress-program={_installed(program, archive)}"] if program else []
+    return [f"--use-compress-program={_require_installed(program, archive)}"] if program else []
 
 
-def _installed(program: str, needed_by: Path) -> str:
+def _require_installed(program: str, needed_by: Path) -> str:
     """Returns `program`. Raises ServerError if it is not installed, so that the restore fails before it changes anything."""
     if shutil.which(program) is None:
         raise ServerError(f'"{needed_by}" needs {program}, which is not installed here', hint="Install it on this host.")
     return program
 
 
-def _read(place: Path) -> Iterator[Backup]:
+def _read_backup(place: Path) -> Iterator[Backup]:
     """Yields the backup in this directory, if there is a complete one. Raises OSError, ServerError."""
     manifest = place / incremental.MANIFEST
     text = files.read_text(manifest) if place.is_dir() else None

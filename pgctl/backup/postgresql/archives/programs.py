@@ -18,7 +18,7 @@ from pgctl.postgresql import run
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-_OURS = frozenset({"command", "no_params", "keep_data", "no_leader"})
+_KEYS_OF_AGENT = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +43,11 @@ def _split(section: Mapping[str, object], program: str, verbs: Collection[str], 
     The name alone is not enough, as a user or a host may have the same one. `flags` are the options that take no value.
     """
     words = run.split(str(section.get("command") or ""))
-    for at in (place for place, word in enumerate(words, 1) if PurePath(word).name == program):
-        options, arguments = _options(words[at:], verbs, flags)
+    for after_program in (position for position, word in enumerate(words, 1) if PurePath(word).name == program):
+        options, arguments = _options(words[after_program:], verbs, flags)
         if arguments and arguments[0] in verbs:
-            options += [f"--{key}={value}" for key, value in section.items() if key not in _OURS]
-            return Command(tuple(words[:at]), tuple(options), tuple(arguments))
+            options += [f"--{key}={value}" for key, value in section.items() if key not in _KEYS_OF_AGENT]
+            return Command(tuple(words[:after_program]), tuple(options), tuple(arguments))
     return None
 
 
@@ -103,8 +103,8 @@ class PgBackRest(Source):
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
             raise ServerError("pgBackRest did not list its backups", detail=quoting.of_program(lines))
-        backups = tuple(backup for stanza in json_values.rows(found) for backup in _of_stanza(stanza))
-        if not backups and (errors := [error for stanza in json_values.rows(found) for error in _errors(stanza)]):
+        backups = tuple(backup for stanza in json_values.rows(found) for backup in _backups_of_stanza(stanza))
+        if not backups and (errors := [error for stanza in json_values.rows(found) for error in _repository_errors(stanza)]):
             raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
         return backups
 
@@ -133,14 +133,14 @@ def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
     return PgBackRest(words) if words is not None else None
 
 
-def _errors(stanza: Mapping[str, object]) -> Iterator[str]:
-    """`info` exits with 0 also with a wrong key or passphrase."""
+def _repository_errors(stanza: Mapping[str, object]) -> Iterator[str]:
+    """Yields why repositories cannot be read. `info` exits with status 0 even with a wrong key or passphrase."""
     for status in (json_values.fields(repo.get("status")) for repo in json_values.rows(stanza.get("repo"))):
         if status.get("code") == _PGBACKREST_UNREADABLE:
             yield str(status.get("message")).partition("\n")[0]
 
 
-def _of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
+def _backups_of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
     identifiers = {row.get("id"): json_values.integer(row.get("system-id")) for row in json_values.rows(stanza.get("db"))}
     for row in json_values.rows(stanza.get("backup")):
         part = {key: json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")}
@@ -197,7 +197,9 @@ class Barman(Source):
         done = [row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"]
         labels = [str(row.get("backup_id")) for row in done]
         return tuple(
-            backup for label in labels for backup in _read(label, self._ask(ask, "show-backup", self.server, label))
+            backup
+            for label in labels
+            for backup in _read_barman_backup(label, self._ask(ask, "show-backup", self.server, label))
         )
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
@@ -223,7 +225,7 @@ def barman(section: Mapping[str, object]) -> Barman | None:
     return Barman(words, words.arguments[1]) if words is not None and len(words.arguments) > 1 else None
 
 
-def _read(label: str, shown: object) -> Iterator[Backup]:
+def _read_barman_backup(label: str, shown: object) -> Iterator[Backup]:
     about = json_values.fields(shown)
     base = json_values.fields(about.get("base_backup_information"))
     end = json_values.text(base.get("end_lsn"))

@@ -11,7 +11,7 @@ def test_a_stalled_archive_says_how_long_the_disk_lasts(tmp_path, monkeypatch):
         (tmp_path / name).write_bytes(bytes(1024))
         (tmp_path / f"archive_status/{name}.ready").touch()
     monkeypatch.setattr(pgbackrest.shutil, "disk_usage", lambda place: SimpleNamespace(free=20480))
-    waiting = pgbackrest.read_waiting(SimpleNamespace(wal_dir=tmp_path))
+    waiting = pgbackrest.read_unarchived_files(SimpleNamespace(wal_dir=tmp_path))
 
     def error(after):
         clock = SimpleNamespace(wall=lambda: min(waiting.values()) + after)
