@@ -30,7 +30,7 @@ class Publisher:
 
 
 class WithoutSchema(Handover):
-    def _read_stamps(self, until):
+    def _read_schema_stamps(self, until):
         return {}
 
 

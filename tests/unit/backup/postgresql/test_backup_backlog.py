@@ -29,4 +29,4 @@ def test_a_full_directory_is_named_as_such(monkeypatch):
     ):
         for free, message in ((0, "the repository is full"), (1 << 40, "pgBackRest failed")):
             monkeypatch.setattr(pgbackrest.shutil, "disk_usage", lambda place, free=free: SimpleNamespace(free=free))
-            assert tool._failure([f"ERROR: [064]: {said}"]).message == message
+            assert tool._error_from_output([f"ERROR: [064]: {said}"]).message == message
