@@ -80,8 +80,11 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"back_step": "", "fault": "a: it broke"}, "does not follow: a: it broke"),
-        ({"back_step": Step.GIVEN_UP, "back": "", "fault": "c leads now"}, "no rollback to PostgreSQL 15 any more: c leads"),
+        ({"rollback_step": "", "fault": "a: it broke"}, "does not follow: a: it broke"),
+        (
+            {"rollback_step": Step.GIVEN_UP, "rollback_member": "", "fault": "c leads now"},
+            "no rollback to PostgreSQL 15 any more: c leads",
+        ),
     ],
 )
 def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
