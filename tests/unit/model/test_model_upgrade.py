@@ -82,3 +82,10 @@ def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
 def test_a_plan_of_an_earlier_pgctl_has_no_way_back() -> None:
     plan = read_upgrade('{"to":17,"way":"live","step":"done","leader":"a","old":"1","new":"2","first":"b"}')
     assert plan is not None and not plan.keeper and not plan.is_upgrade_subscriber("a") and not plan.keeps_slot(f"{SLOTS}1")
+
+
+def test_fields_with_another_stored_key_are_read_and_written_under_that_key() -> None:
+    stored = '{"to":17,"way":"live","step":"done","first":"b","back":"a","back_step":"following"}'
+    plan = UpgradePlan(17, "live", Step.DONE, new_primary="b", rollback_member="a", rollback_step=Step.FOLLOWING)
+    assert read_upgrade(stored) == plan
+    assert write_upgrade(plan) == stored
