@@ -131,7 +131,7 @@ class Round(NamedTuple):
     @classmethod
     def draw(cls, dice: random.Random) -> "Round":
         event, phase = dice.choice(EVENTS), dice.choice(tuple(PHASES))
-        delay, victim = dice.choice((0, dice.uniform(0, 3))), dice.choice(("leader", "first", "third"))
+        delay, victim = dice.choice((0, dice.uniform(0, 3))), dice.choice(("leader", "new_primary", "third"))
         return cls(event, phase, round(delay, 2), victim, dice.choice((0, 3, 20)), dice.random())
 
 
